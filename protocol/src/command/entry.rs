@@ -106,7 +106,7 @@ pub struct SerialsWanted {
     pub version: KeyVersion,
     /// The coordinator.
     pub node: NodeId,
-    /// The minimum number of serials that it needs.
+    /// The minimum number of serials that the coordinator needs.
     pub least: u32,
     /// The node's signature over [`SerialsWanted::payload`].
     pub signature: Signature,
@@ -196,7 +196,7 @@ pub struct Support {
     pub node: NodeId,
     /// The boot that the statement applies to. The node may run another binary after a restart.
     pub boot: BootId,
-    /// The highest state version that it can apply.
+    /// The highest state version that the node can apply.
     pub highest: u32,
     /// The node's signature over [`Support::payload`].
     pub signature: Signature,
@@ -220,7 +220,7 @@ pub enum LogEntry<'a> {
     Membership {
         /// The entry as Raft stores it.
         stored: &'a [u8],
-        /// Its voters, or `None` for a joint configuration.
+        /// The entry's voters, or `None` for a joint configuration.
         voters: Option<&'a BTreeSet<NodeId>>,
     },
     /// A canonically encoded [`Entry`].

@@ -102,7 +102,7 @@ impl Membership {
         self.after_under(MembershipRules::FIRST, action)
     }
 
-    /// [`Self::after`] under the rules of any state version.
+    /// The membership after `action` under the given rules, or `None` if the action does not change it.
     pub(crate) fn after_under(&self, rules: MembershipRules, action: &Action) -> Result<Option<Self>, Refusal> {
         let mut next = self.clone();
         next.version = self.version.saturating_add(1);
@@ -228,7 +228,7 @@ pub struct Endorsement {
 }
 crate::wire_struct!(Endorsement { version, node, signature });
 
-/// Those of `nodes`, such as the voters before a change, that have a valid signature over `head` in `heads`.
+/// The members of `nodes`, such as the voters before a change, that have a valid signature over `head` in `heads`.
 #[must_use]
 pub fn endorsers(
     cluster: &ClusterId,
@@ -294,7 +294,7 @@ pub struct Followed {
 }
 
 impl Followed {
-    /// The cluster.
+    /// The cluster id.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.cluster
@@ -307,7 +307,7 @@ impl Followed {
         Self { cluster: genesis.cluster_id(), newest, before: Vec::new(), links: Vec::new() }
     }
 
-    /// The highest version.
+    /// The newest verified membership version.
     #[must_use]
     pub fn version(&self) -> u64 {
         self.links.len() as u64
@@ -428,7 +428,7 @@ impl Followed {
 /// The links from genesis to a membership that includes a new node, which needs them to start. Not secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinTicket {
-    /// The cluster.
+    /// The cluster id.
     pub cluster: ClusterId,
     /// The version to which the links lead.
     pub version: u64,

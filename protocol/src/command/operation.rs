@@ -21,9 +21,9 @@ use crate::model::secret::SecretId;
 pub enum Operation {
     /// Wraps the seeds of new ciphertexts.
     Encrypt,
-    /// Unwraps them.
+    /// Unwraps the seeds of existing ciphertexts.
     Decrypt,
-    /// X25519 with senders' public keys.
+    /// Computes X25519 with senders' public keys.
     Agree,
     /// Derives a key.
     Derive {
@@ -32,13 +32,13 @@ pub enum Operation {
     },
     /// Derives the key that hides messages from the holders.
     MacKey,
-    /// MACs of hidden messages.
+    /// Computes the MACs of hidden messages.
     Mac,
     /// Wraps the seed of a secret.
     SealSecret(SecretId),
-    /// Unwraps it.
+    /// Unwraps the seed of a secret.
     ReadSecret {
-        /// The version.
+        /// The version of the secret.
         secret: SecretId,
         /// Whether to refuse the read unless this is the current version.
         as_current: bool,
@@ -61,11 +61,11 @@ pub type EncryptionContext = BTreeMap<String, String>;
 /// The part of a ciphertext that holders see.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Label {
-    /// Its encryption context.
+    /// The ciphertext's encryption context.
     pub context: EncryptionContext,
-    /// Its time lock, milliseconds since 1970; 0 for none.
+    /// The ciphertext's time lock, milliseconds since 1970; 0 for none.
     pub not_before_ms: u64,
-    /// Commits to its seed and body.
+    /// Commits to the ciphertext's seed and body.
     pub commitment: [u8; 32],
 }
 crate::wire_struct!(Label { context, not_before_ms, commitment });
@@ -106,7 +106,7 @@ pub enum Item {
 crate::wire_enum!(Item { 1 => New(label), 2 => Existing(label, nonce), 3 => Value(value), 4 => Empty });
 
 impl Item {
-    /// Its label, if it is a ciphertext.
+    /// The item's label, if it is a ciphertext.
     #[must_use]
     pub const fn label(&self) -> Option<&Label> {
         match self {
@@ -149,7 +149,7 @@ pub(crate) enum Points {
 }
 
 impl Operation {
-    /// The purpose of the keys that serve it.
+    /// The purpose of the keys that serve the operation.
     #[must_use]
     pub const fn purpose(&self) -> KeyPurpose {
         match self {
@@ -159,13 +159,13 @@ impl Operation {
         }
     }
 
-    /// Whether it creates a ciphertext. That requires the active version, and counts against its use limit.
+    /// Whether the operation creates a ciphertext. That requires the active version, and counts against its use limit.
     #[must_use]
     pub const fn encrypts(&self) -> bool {
         matches!(self, Self::Encrypt | Self::SealSecret(_))
     }
 
-    /// The secret that it is about.
+    /// The secret that the operation is about.
     #[must_use]
     pub const fn secret(&self) -> Option<&SecretId> {
         match self {
@@ -227,7 +227,7 @@ impl Operation {
         Err(Refusal::new(ErrorCode::WrongState, message))
     }
 
-    /// Checks that the items are of the kind and number that it takes.
+    /// Checks that the items are of the kind and number that the operation takes.
     ///
     /// # Errors
     /// `invalid_argument`.

@@ -32,23 +32,23 @@ crate::wire_enum!(Target { 1 => Index(index), 2 => Request(request) });
 pub enum Question {
     /// Records of the history: [`LogPage`](crate::audit::question::LogPage).
     Log {
-        /// By index.
+        /// The page, by log index.
         page: Page,
-        /// Which records.
+        /// The records to include.
         filter: Filter,
     },
     /// The node's own usage log: [`UsagePage`](crate::audit::question::UsagePage).
     Usage {
-        /// By number.
+        /// The page, by record number.
         page: Page,
-        /// Which records. Nodes of release 0.1.0 ignore the action.
+        /// The records to include. Nodes of release 0.1.0 ignore the filter's action.
         filter: Filter,
     },
     /// The inclusion proof of a leaf in a checkpoint: [`ProofAnswer`](crate::audit::question::ProofAnswer).
     Prove(Target),
     /// Consecutive leaves of the checkpoint of this size: [`ExportPage`](crate::audit::question::ExportPage).
     Export {
-        /// By index.
+        /// The page, by log index.
         page: Page,
         /// Size of the tree.
         size: u64,
@@ -73,7 +73,7 @@ pub enum Question {
     Revocations,
     /// The cluster's event statement for an entry: [`EventAnswer`](crate::audit::question::EventAnswer).
     Event {
-        /// Its index.
+        /// The entry's log index.
         index: u64,
     },
 }
@@ -113,8 +113,8 @@ impl Question {
         if fits { Ok(()) } else { Err(too_long()) }
     }
 
-    /// Checks the limit that release 0.1.0 has for the client of a filter. No question belongs in the log, but every
-    /// release must refuse one there in the same way.
+    /// Applies release 0.1.0's limit on the length of a filter's client. A query does not belong in the log, but if one
+    /// is committed, every release must refuse it in the same way.
     pub(crate) fn check_in_log(&self) -> Result<(), Refusal> {
         let (Self::Log { filter, .. } | Self::Usage { filter, .. }) = self else { return Ok(()) };
         if filter.client.as_ref().is_some_and(|client| client.len() > limits::NAME_BYTES) {
@@ -124,7 +124,7 @@ impl Question {
         }
     }
 
-    /// Whether every client may ask. Checkpoints and revocation lists are meant to be published.
+    /// Whether every client may make this query. Checkpoints and revocation lists are meant to be published.
     #[must_use]
     pub const fn is_public(&self) -> bool {
         matches!(self, Self::Checkpoint { .. } | Self::Revocations)
@@ -176,7 +176,7 @@ impl Default for Filter {
 }
 
 impl Filter {
-    /// Whether its texts are short enough.
+    /// Whether the filter's texts are short enough.
     #[must_use]
     pub fn is_within_limits(&self) -> bool {
         let fits = |text: &Option<String>, limit| text.as_ref().is_none_or(|text| text.len() <= limit);

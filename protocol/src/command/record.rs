@@ -63,9 +63,9 @@ pub struct Record {
     pub index: u64,
     /// The entry.
     pub content: Content,
-    /// Its outcome, without message text.
+    /// The entry's outcome, without message text.
     pub outcome: Outcome,
-    /// Hash of its ordered writes.
+    /// The hash of the entry's writes, in key order.
     pub writes: Digest,
 }
 crate::wire_struct!(Record { index, content, outcome, writes });
@@ -76,18 +76,18 @@ impl Record {
     pub fn new(index: u64, entry: LogEntry<'_>, outcome: &Outcome, writes: Digest) -> Self {
         Self { index, content: entry.into(), outcome: outcome.without_words(), writes }
     }
-    /// Its leaf.
+    /// The record's leaf in the history.
     #[must_use]
     pub fn leaf(&self) -> Leaf {
         let entry = self.content.log_entry().digest();
         Leaf { index: self.index, entry, outcome: self.outcome.digest(), writes: self.writes }
     }
-    /// As [`Content::entry`].
+    /// The decoded [`Entry`], if the record holds a well-formed one.
     #[must_use]
     pub fn entry(&self) -> Option<Entry> {
         self.content.entry()
     }
-    /// As [`Content::request_id`].
+    /// The request id, if the record holds a client request.
     #[must_use]
     pub fn request_id(&self) -> Option<RequestId> {
         self.content.request_id()

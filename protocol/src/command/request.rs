@@ -103,11 +103,11 @@ pub use crate::model::tenant::Tenant;
 /// Selects the key versions that a request applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VersionSelector {
-    /// The active one.
+    /// The active version.
     Active,
-    /// All of them.
+    /// Every version.
     All,
-    /// This one.
+    /// The version with this number.
     Number(KeyVersion),
 }
 crate::wire_enum!(VersionSelector { 1 => Active, 2 => All, 3 => Number(number) });
@@ -115,7 +115,7 @@ crate::wire_enum!(VersionSelector { 1 => Active, 2 => All, 3 => Number(number) }
 /// The length and digest by which a request body binds a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MessageDigest {
-    /// Its length, bytes.
+    /// The message's length in bytes.
     pub length: u32,
     /// `SHA-256(length("symbolon/message/v1") || "symbolon/message/v1" || message)`.
     pub digest: Digest,
@@ -159,7 +159,7 @@ pub struct RequestBody<A = Action> {
     pub payload_type: String,
     /// The request's attributes, sorted. Policies can read them.
     pub context: BTreeMap<String, String>,
-    /// The messages.
+    /// The length and digest of each message.
     pub messages: Vec<MessageDigest>,
 }
 crate::wire_struct!(RequestBody<A: Wire> {
@@ -200,14 +200,14 @@ impl<A> RequestBody<A> {
 }
 
 impl<A: AsCommand> RequestBody<A> {
-    /// The same body, if it asks for an [`Action`].
+    /// Converts the body to a `RequestBody<Action>`. `None` if its command is not an [`Action`].
     #[must_use]
     pub fn narrow(&self) -> Option<RequestBody> {
         let action = self.action.as_action()?.clone();
         Some(self.clone().replace_action(action).0)
     }
 
-    /// The same body as the type that the replicated state works on.
+    /// Converts the body to a `RequestBody<Command>`, the type that the replicated state works on.
     pub(crate) fn widen(&self) -> RequestBody<Command> {
         self.clone().replace_action(self.action.as_command().into_owned()).0
     }
@@ -287,7 +287,8 @@ impl<A> RequestBody<A> {
 }
 
 impl VerifiedRequest<Command> {
-    /// [`VerifiedRequest::narrow`] without a copy. Any other command is handed back.
+    /// Converts the request as [`VerifiedRequest::narrow`] does, without a copy. Returns it unchanged as the error if
+    /// its command is not an [`Action`].
     #[expect(clippy::result_large_err, reason = "both results are the request")]
     pub fn into_action(self) -> Result<VerifiedRequest, Self> {
         let Self { body, digest, new_key, factor } = self;
@@ -309,12 +310,12 @@ impl<A: AsCommand> VerifiedRequest<A> {
     pub(crate) fn for_test(body: RequestBody<A>) -> Self {
         Self::new(body, Digest::from_bytes([0; 32]), None)
     }
-    /// The body.
+    /// The verified body.
     #[must_use]
     pub fn body(&self) -> &RequestBody<A> {
         &self.body
     }
-    /// The same request, for code that handles an [`Action`].
+    /// Converts the request for code that handles only an [`Action`].
     ///
     /// # Errors
     /// `invalid_argument` if it asks for another command.
@@ -323,7 +324,7 @@ impl<A: AsCommand> VerifiedRequest<A> {
         let body = self.body.narrow().ok_or_else(|| Refusal::new(ErrorCode::InvalidArgument, misrouted()))?;
         Ok(VerifiedRequest { body, digest: self.digest, new_key: self.new_key, factor: self.factor })
     }
-    /// The same request as the type that the replicated state works on.
+    /// Converts the request to a `VerifiedRequest<Command>`, the type that the replicated state works on.
     pub(crate) fn widen(&self) -> VerifiedRequest<Command> {
         VerifiedRequest { body: self.body.widen(), digest: self.digest, new_key: self.new_key, factor: self.factor }
     }
@@ -337,7 +338,7 @@ impl<A: AsCommand> VerifiedRequest<A> {
     pub fn key_id(&self) -> KeyId {
         self.new_key
     }
-    /// The one of the client's second `credentials` that also signed the request, if any.
+    /// The credential, among the client's second `credentials`, that also signed the request, if any.
     #[must_use]
     pub fn confirmed_with(&self, credentials: &Credentials) -> Option<PublicKey> {
         self.factor.filter(|factor| factor.is_by(credentials)).map(|factor| factor.signer)
@@ -392,7 +393,7 @@ impl SignedRequest {
         Self::sign_command(body, identity)
     }
 
-    /// Like [`SignedRequest::sign`], for any command.
+    /// Signs a body that holds any command, as its requester.
     #[must_use]
     pub fn sign_command(body: &RequestBody<impl AsCommand>, identity: &Identity) -> Self {
         let bytes = encode(body);

@@ -21,7 +21,7 @@ pub enum Statement {
     },
     /// The event that an entry raised.
     Event {
-        /// Its index.
+        /// The entry's log index.
         index: u64,
     },
 }

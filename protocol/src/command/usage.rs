@@ -38,12 +38,12 @@ impl UsageRecord {
     pub fn body(&self) -> Option<RequestBody> {
         decode(&self.request.body.0).ok()
     }
-    /// Like [`UsageRecord::body`], for any command.
+    /// The request body, whatever its command, or `None` if it does not decode.
     #[must_use]
     pub fn command(&self) -> Option<RequestBody<Command>> {
         self.request.unverified_body().ok()
     }
-    /// Its hash.
+    /// The record's hash, which the next record chains to.
     #[must_use]
     pub fn digest(&self) -> Digest {
         Self::digest_of(&encode(self))

@@ -12,13 +12,13 @@ use crate::base::wire::{Reader, Wire};
 use crate::format::v1::key::Purpose;
 use crate::model::actor::{Actor, Tenure};
 
-/// The most identities, request ids or keys in one question, so that it fits a request.
+/// The most identities, request ids or keys in one query, so that it fits a request.
 pub const LISTED_IDS: usize = 48;
 
 /// Selects usage records. A record must match every field that is neither `None` nor empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UsageFilter {
-    /// The key. Without one, what the nodes sign with the log key is left out.
+    /// The key. If `None`, the nodes' own signatures with the log key are left out.
     pub key: Option<KeyId>,
     /// A secret's path, or the start of paths followed by `*`.
     pub secret: Option<String>,
@@ -56,7 +56,7 @@ impl Default for UsageFilter {
 }
 
 impl UsageFilter {
-    /// Checks that it fits a request.
+    /// Checks that the filter fits a request.
     ///
     /// # Errors
     /// `invalid_argument`.
@@ -70,7 +70,7 @@ impl UsageFilter {
         check_limit("request ids", self.requests.len(), LISTED_IDS)
     }
 
-    /// Whether its period has a moment in common with an inclusive range of times.
+    /// Whether the filter's period overlaps an inclusive range of times.
     #[must_use]
     pub const fn overlaps(&self, from_ms: u64, until_ms: u64) -> bool {
         from_ms < self.until_ms && self.since_ms <= until_ms
@@ -92,7 +92,7 @@ impl UsageFilter {
             && (self.requests.is_empty() || self.requests.contains(&body.request_id))
     }
 
-    /// Whether it asks for a client or a subject.
+    /// Whether the filter asks for a client or a subject.
     #[must_use]
     pub const fn names_actor(&self) -> bool {
         self.client.is_some() || self.subject.is_some()
@@ -118,10 +118,10 @@ pub(super) fn check_limit(what: &str, count: usize, limit: usize) -> Result<(), 
     Ok(())
 }
 
-/// The matches in one stretch of a node's usage log.
+/// The matches in one range of a node's usage log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct UsageMatches {
-    /// The records, in order. They include those whose actor the node cannot tell.
+    /// The matching records, in order. They include those whose actor the node cannot determine.
     pub records: Vec<UsageRecord>,
     /// The number of the first record that was not searched.
     pub next: u64,
@@ -129,19 +129,19 @@ pub struct UsageMatches {
     pub newest: u64,
     /// The number of the last record that was removed, or 0.
     pub removed: u64,
-    /// Its time, in milliseconds since 1970.
+    /// The time of the last record that was removed, in milliseconds since 1970.
     pub removed_ms: u64,
-    /// A record that is missing, or contradicts the hash chain or the node's anchor.
+    /// The number of a record that is missing, or contradicts the hash chain or the node's anchor.
     pub broken_at: Option<u64>,
 }
 crate::wire_struct!(UsageMatches { records, next, newest, removed, removed_ms, broken_at });
 
-/// What the tables know of some identities and keys.
+/// The clients and key names that the replicated state has for some identities and key ids.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Identified {
     /// The tenures of each identity. They need not cover all of its past.
     pub identities: BTreeMap<PublicKey, Vec<Tenure>>,
-    /// The names of those keys that exist.
+    /// The names of the requested keys that exist.
     pub keys: BTreeMap<KeyId, Name>,
     /// Whether this cluster has restored a backup, so that its identities and keys have a past in another.
     pub is_restored: bool,
@@ -151,16 +151,16 @@ crate::wire_struct!(Identified { identities, keys, is_restored });
 /// The fields that place a record in its log. Reading them is much cheaper than decoding the record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordPosition {
-    /// As [`UsageRecord::sequence`].
+    /// The record's sequence number.
     pub sequence: u64,
-    /// As [`UsageRecord::time_ms`].
+    /// The node's clock at the decision, milliseconds since 1970.
     pub time_ms: u64,
-    /// As [`UsageRecord::previous`].
+    /// The hash of the previous record.
     pub previous: Digest,
 }
 
 impl RecordPosition {
-    /// Reads them from an encoded [`UsageRecord`]; `None` if it is too short.
+    /// Reads the position from an encoded [`UsageRecord`]; `None` if the encoding is too short.
     #[must_use]
     pub fn of(encoded: &[u8]) -> Option<Self> {
         let (_format, (sequence, time_ms)): (u8, _) = Wire::take(&mut Reader::new(encoded)).ok()?;

@@ -78,7 +78,7 @@ impl Handler for Action {
     }
 
     fn read(&self, _: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
-        // Each read of state version 1 has a call of its own.
+        // Each read of state version 1 has an RPC of its own.
         cx.not_from_tables()
     }
 
@@ -142,7 +142,7 @@ impl Handler for Action {
             | Self::RevokeKey { .. }
             | Self::DestroyKey { .. }
             | Self::CancelDestroyKey => return,
-            // These add a right, concern what a snapshot does not hold, or change nothing.
+            // These add a right, concern something that a snapshot does not hold, or change nothing.
             Self::CreateKey { .. }
             | Self::Sign
             | Self::ShowKey { .. }

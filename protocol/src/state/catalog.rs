@@ -23,22 +23,22 @@ use crate::state::handler::{Executed, Execution, Handler, Query};
 
 /// The number of entries on one page.
 const PAGE: usize = 32;
-/// What the names of AWS aliases start with, after a tenant's name.
+/// The prefix of the names of AWS aliases, which follows the tenant's name if there is one.
 const AWS_ALIASES: &str = "aws/alias/";
 
-/// What the catalog holds under one name.
+/// The labels and alias target that the catalog holds under one name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Entry {
-    /// Its name.
+    /// The entry's name.
     pub name: Name,
-    /// The key that it is an alias of.
+    /// The key that the entry is an alias of.
     pub target: Option<Name>,
-    /// Its labels.
+    /// The entry's labels.
     pub labels: BTreeMap<String, String>,
-    /// When it was created, state time.
+    /// When the entry was created, state time.
     pub created_ms: u64,
-    /// When it was last changed, state time.
+    /// When the entry was last changed, state time.
     pub updated_ms: u64,
 }
 crate::wire_struct!(Entry { name, target, labels, created_ms, updated_ms });
@@ -149,7 +149,7 @@ fn implied_key(tables: &impl Tables, alias: &Name) -> Result<Option<KeyRecord>, 
     Ok(is_live.then_some(key))
 }
 
-/// The key whose implied alias a command replaces, and the action that this counts as on that key.
+/// The key whose implied alias a command overrides, and the policy action that the command needs on that key.
 pub(super) fn shadowed_key(
     tables: &impl Tables,
     command: &CatalogCommand,
@@ -194,7 +194,7 @@ impl Handler for CatalogCommand {
 
     fn read(&self, tables: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
         let viewer = cx.viewer(tables)?;
-        // Its absence would send the client to another key.
+        // Reporting a hidden alias as absent would make the client fall back to the implied key, which is another one.
         if let Self::Show(name) = self
             && let Some(key) = implied_key(tables, name)?
             && viewer.sees(KeyFacts::of(tables, key)?)?

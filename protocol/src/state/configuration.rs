@@ -1,4 +1,5 @@
-//! All of a cluster that a configuration file states, as `symbolon config` reads it (`docs/spec/config.md`).
+//! The part of a cluster's state that a configuration file describes, as `symbolon config` reads it
+//! (`docs/spec/config.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,10 +28,11 @@ use crate::model::mount::Mount;
 use crate::model::settings::Setting;
 use crate::sharing::escrow::custodian::Custodian;
 
-/// Keys on one page.
+/// The number of keys on one page.
 const PAGE: usize = 1_000;
 
-/// A cluster's rules, apart from those of its keys. It has nothing that changes with use, so that nodes agree on it.
+/// A cluster's rules, apart from those of its keys. Nothing in it changes with use, so that the answers of different
+/// nodes agree.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Configuration {
     /// Who may do what.
@@ -39,7 +41,7 @@ pub struct Configuration {
     pub settings: BTreeSet<Setting>,
     /// The custodians in force, and any pending change.
     pub custody: Option<CustodyRecord>,
-    /// The public keys of all those custodians.
+    /// The public keys of the current and the pending custodians.
     pub custodians: Vec<Custodian>,
     /// The classes for which the cluster has rules.
     pub classes: BTreeMap<KeyClass, ClassRules>,
@@ -64,29 +66,29 @@ crate::wire_struct!(Configuration {
 /// A key's kind and rules.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyConfiguration {
-    /// Its id, which also gives its purpose and suite.
+    /// The key's id, which also gives its purpose and suite.
     pub id: KeyId,
-    /// Its name.
+    /// The key's name.
     pub name: Name,
-    /// Its tags.
+    /// The key's tags.
     pub tags: BTreeMap<String, String>,
-    /// The threshold of its current version.
+    /// The threshold of the key's current version.
     pub threshold: Threshold,
-    /// The number of that version's holders, including those that await a share.
+    /// The number of the current version's holders, including those that await a share.
     pub holders: u32,
-    /// Its policy.
+    /// The key's policy.
     pub policy: KeyPolicy,
-    /// Its deletion rules.
+    /// The key's deletion rules.
     pub deletion: DeletionRules,
-    /// Its rule for earlier versions.
+    /// The key's rule for earlier versions.
     pub earlier: Option<EarlierSigning>,
-    /// Whether it is included in backups, now or after a delay, or excluded. `None` if nobody has chosen.
+    /// Whether the key is included in backups, now or after a delay, or excluded. `None` if nobody has chosen.
     pub backup: Option<bool>,
-    /// Whether its new versions are post-quantum.
+    /// Whether the key's new versions are post-quantum.
     pub is_post_quantum: bool,
-    /// Whether it is destroyed, or pending deletion.
+    /// Whether the key is destroyed, or pending deletion.
     pub is_deleted: bool,
-    /// Whether an agent made it to succeed or accompany another key.
+    /// Whether an agent made the key to succeed or accompany another key.
     pub has_parent: bool,
 }
 crate::wire_struct!(KeyConfiguration {
@@ -124,7 +126,8 @@ pub(super) fn of(tables: &impl Tables) -> Result<Configuration, StoreFault> {
     })
 }
 
-/// The keys after a name. It refuses a client that may not see one of them, whose plan would take that key for missing.
+/// A page of key configurations, starting after the name `after`. Refuses a client that may not see one of the keys,
+/// because its plan would treat that key as missing.
 pub(super) fn key_page(
     tables: &impl Tables,
     cx: &Query<'_>,
@@ -148,7 +151,7 @@ pub(super) fn key_page(
     Ok(page)
 }
 
-/// `None` for a key whose generation has failed, so that its name is free.
+/// A key's configuration. `None` if the key's generation has failed, so that its name is free.
 fn describe(tables: &impl Tables, key: KeyRecord) -> Result<Option<KeyConfiguration>, StoreFault> {
     let KeyRecord { id, name, tags, policy, parent, current, latest, .. } = key;
     let version: Option<VersionRecord> = read(tables, &schema::version(&id, current.unwrap_or(latest)))?;

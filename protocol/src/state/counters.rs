@@ -7,7 +7,7 @@ pub(super) fn counter(tables: &impl Tables, row: &[u8]) -> Result<u64, StoreFaul
     Ok(read(tables, row)?.unwrap_or(0))
 }
 
-/// A counter at zero has no row.
+/// Adds `change` to a counter. A counter at zero has no row.
 pub(super) fn add(tables: &mut Transaction<'_>, row: Vec<u8>, change: i64) -> Result<(), StoreFault> {
     match counter(tables, &row)?.saturating_add_signed(change) {
         0 => tables.remove(row),

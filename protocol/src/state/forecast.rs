@@ -1,4 +1,4 @@
-//! What a series of requests would need, decided by the cluster's own code on tables that are rebuilt from a
+//! Predicts what a series of requests would need, by running the cluster's own checks on tables that are rebuilt from a
 //! [`Configuration`] (`docs/spec/config.md`).
 //!
 //! A configuration lacks some facts. Every key counts as active and as having no parent, and every client as having a
@@ -45,13 +45,13 @@ const ACCESS_TABLES: [&[u8]; 7] = [
 pub struct Needs {
     /// The approvals, all of which are needed.
     pub approvals: BTreeSet<Approval>,
-    /// Those of them whose group has too few clients.
+    /// The needed approvals whose group has too few clients.
     pub out_of_reach: BTreeSet<Approval>,
     /// Whether the requester must sign with a second factor.
     pub second_factor: bool,
 }
 
-/// A cluster, as far as its decisions depend on its configuration.
+/// A model of a cluster, as far as its authorisation decisions depend on its configuration.
 pub struct Forecast {
     cluster: ClusterRecord,
     access: AccessState,
@@ -60,7 +60,7 @@ pub struct Forecast {
 }
 
 impl Forecast {
-    /// The cluster with this record, configuration and keys.
+    /// Builds the model of the cluster with this record, configuration and keys.
     #[must_use]
     pub fn new(cluster: ClusterRecord, configuration: &Configuration, keys: &BTreeMap<Name, KeyConfiguration>) -> Self {
         let Configuration { access, settings, .. } = configuration.clone();
@@ -82,7 +82,8 @@ impl Forecast {
         refusal_of(self.decide(body))
     }
 
-    /// Goes on as if a request had been approved and executed. `key` is the key that it is about, or that it creates.
+    /// Updates the model as if a request had been approved and executed. `key` is the key that the request is about, or
+    /// that it creates.
     ///
     /// # Errors
     /// `last_administrator` if nobody could change policies afterwards.
@@ -165,7 +166,8 @@ impl Forecast {
         self.tables.retain(|row, _| !ACCESS_TABLES.iter().any(|table| row.starts_with(table)));
         let access = self.access.clone();
         if !access.policies.is_empty() {
-            // It only has to differ between sets of policies, as the key of their cache.
+            // The digest only keys the cache of compiled policies, so any value that differs between policy sets will
+            // do.
             self.put(schema::policy_set(), &access.digest());
         }
         for (name, text) in access.policies {
@@ -219,7 +221,8 @@ impl Forecast {
     }
 }
 
-/// These tables are in memory, so a fault means a policy that this release cannot read.
+/// Turns a fault into a refusal. A forecast's tables are in memory, so a fault means a policy that this release cannot
+/// read.
 fn refusal_of<T>(result: Result<T, Stop>) -> Result<T, Refusal> {
     split_stop(result).unwrap_or_else(|StoreFault(cause)| Err(Refusal::new(ErrorCode::Unsupported, cause)))
 }

@@ -13,7 +13,7 @@ use crate::model::change::Change;
 /// The commands of one area. No method has a default and no implementation has a wildcard arm, so a new command does
 /// not compile until all three methods handle it.
 pub(crate) trait Handler {
-    /// Executes an ordered command that has been authorised. A refusal discards its writes.
+    /// Executes a committed command that has been authorised. A refusal discards its writes.
     fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop>;
 
     /// The encoded answer to a read that has been authorised.
@@ -25,14 +25,14 @@ pub(crate) trait Handler {
     fn on_restore(&self, updater: &mut Updater<'_>, cx: &Executed<'_>);
 }
 
-/// A request that is being executed, and where in the log.
+/// A request that is being executed, with its requester and its position in the log.
 #[derive(Clone, Copy)]
 pub(crate) struct Execution<'a> {
     /// The cluster's record, with the state time of this entry.
     pub(crate) cluster: &'a ClusterRecord,
     /// The index of the entry.
     pub(crate) index: u64,
-    /// The requester. For an approved proposal, that is who proposed it.
+    /// The requester. For an approved proposal, the client that proposed it.
     pub(crate) client: &'a ClientRecord,
     pub(crate) signed: &'a SignedRequest,
     pub(crate) request: &'a VerifiedRequest<Command>,
@@ -43,7 +43,7 @@ impl<'a> Execution<'a> {
         self.request.body()
     }
 
-    /// The refusal of a command that does not belong in the log.
+    /// The refusal of a command that does not belong in the log, such as a read.
     pub(crate) fn not_ordered<T>(&self) -> Result<T, Stop> {
         refuse(ErrorCode::InvalidArgument, format!("`{}` is not ordered", self.body().action.name()))
     }
@@ -89,9 +89,9 @@ impl<'a> Query<'a> {
 /// A command that was executed, as the history shows it.
 #[derive(Clone, Copy)]
 pub(crate) struct Executed<'a> {
-    /// The request. For an approved proposal, that is the proposed one.
+    /// The request. For an approved proposal, the proposed request and not the last vote.
     pub(crate) body: &'a RequestBody<Command>,
-    /// The time of its entry, in milliseconds since 1970.
+    /// The time of the command's log entry, in milliseconds since 1970.
     pub(crate) time_ms: u64,
     pub(crate) outcome: &'a Outcome,
 }

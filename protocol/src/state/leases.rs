@@ -27,24 +27,24 @@ use crate::model::change::Change;
 use crate::model::mount::{Engine, Mount};
 use crate::model::secret::SecretPath;
 
-/// The rows that one page of ended leases examines at most.
+/// The most rows that are examined for one page of ended leases.
 const EXAMINED: usize = 2_048;
 
 /// A credential lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Lease {
-    /// Its id.
+    /// The lease's id.
     pub id: LeaseId,
-    /// Its role and lifetime.
+    /// The lease's role and lifetime.
     pub terms: LeaseTerms,
-    /// The identity of the client, or the id of the principal, that may renew and revoke it.
+    /// The identity of the client, or the id of the principal, that may renew and revoke the lease.
     pub owner: PublicKey,
-    /// The session that it ends with, unless a client holds it.
+    /// The session with which the lease ends. `None` if a client holds the lease directly.
     pub session: Option<PublicKey>,
-    /// When it was opened, in state time.
+    /// When the lease was opened, in state time.
     pub opened_ms: u64,
-    /// Whether it has ended for good.
+    /// Whether the lease was revoked, which is permanent.
     pub is_revoked: bool,
 }
 crate::wire_struct!(Lease { id, terms, owner, session, opened_ms, is_revoked });
@@ -60,12 +60,12 @@ pub struct LeasePage {
 }
 crate::wire_struct!(LeasePage { leases, next });
 
-/// Tells which leases of a mount have ended at a time, and looks each holder up once.
+/// Determines which leases of a mount have ended at a time. Caches the lookup of each holder.
 struct Endings<'a> {
     mount: &'a Name,
     time_ms: u64,
     has_restored: bool,
-    /// Since when each holder has existed, if it still does.
+    /// When each holder was registered or its session opened. `None` if the holder no longer exists.
     holders: BTreeMap<PublicKey, Option<u64>>,
 }
 
@@ -137,7 +137,8 @@ pub(super) fn import(tables: &mut Transaction<'_>, mount: &Name, lease: Lease) -
     Ok(())
 }
 
-/// After a strict restore, refuses to read a connection until its mount is confirmed. No agent can reach the database then.
+/// After a strict restore, refuses to read a database connection until its mount is confirmed, so that no agent reaches
+/// the database before then.
 pub(crate) fn check_confirmed(tables: &impl Tables, path: &SecretPath) -> Result<(), Stop> {
     if path.as_str().contains("/config/")
         && steps::is_strict(tables)?
@@ -158,6 +159,7 @@ fn client_behind(tables: &impl Tables, cx: &Execution<'_>, holder: &PublicKey) -
     Ok(sessions::requester(tables, holder, cx.cluster.time_ms)?.ok_or_else(unknown)?.client)
 }
 
+/// Checks that a lease's holder is not suspended, and may read the credentials of a role.
 fn check_right(
     tables: &impl Tables,
     cx: &Execution<'_>,
@@ -178,7 +180,7 @@ fn check_owner(tables: &impl Tables, client: &ClientRecord, lease: &Lease) -> Re
     refuse(ErrorCode::PermissionDenied, format!("lease {} does not belong to `{}`", lease.id, client.name))
 }
 
-/// What the paths of the secrets that hold a mount's connections start with.
+/// The path prefix of the secrets that hold a mount's connections.
 fn connections_prefix(mount: &Name) -> String {
     format!("{}config/", Engine::Database.prefix(mount.as_str()))
 }
@@ -208,7 +210,7 @@ fn check_room(tables: &impl Tables, mount: &Name, id: &LeaseId, terms: &LeaseTer
     Ok(())
 }
 
-/// The database mount, and the name of the connection, that a secret holds.
+/// The database mount and the connection's name, if the secret at `path` holds a connection.
 fn connection_at<'a>(tables: &impl Tables, path: &'a SecretPath) -> Result<Option<(Name, &'a str)>, StoreFault> {
     let mount = mounts::holding(tables, path)?.filter(|mount| mount.engine == Engine::Database);
     Ok(mount
@@ -226,7 +228,8 @@ pub(super) fn check_may_expire(tables: &impl Tables, path: &SecretPath) -> Resul
     Ok(())
 }
 
-/// Refuses a change after which the connection of a lease does not stay readable: its user could not be dropped.
+/// Refuses a change that makes a connection unreadable while it has leases, whose database users could then not be
+/// dropped.
 pub(super) fn check_connection_kept(tables: &impl Tables, path: &SecretPath) -> Result<(), Stop> {
     let Some((mount, connection)) = connection_at(tables, path)? else { return Ok(()) };
     if secrets::stays_readable(tables, path)? {
@@ -361,7 +364,7 @@ impl Handler for LeaseCommand {
                 }
                 // An agent closes only what it knows as revoked, perhaps because its holder was gone.
                 Self::Close(_, ids) => ids.iter().for_each(|id| drop(leases.remove(&place(id)))),
-                // The history does not say which of them had ended. They expire again.
+                // The history does not say which of these leases had ended. They expire again in the restored cluster.
                 Self::Expire(..) | Self::Show(..) | Self::List { .. } => {}
             }
         });

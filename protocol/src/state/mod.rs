@@ -1,8 +1,8 @@
 //! The replicated state: `apply` is a pure function from tables and an entry to writes and an outcome.
 //!
-//! It is total: a refused or malformed entry yields an [`Outcome`], and the only failure is a [`StoreFault`]. It reads
-//! no clock and draws no randomness; the time is in the entry. Raft is trusted only for order and durability: whatever
-//! needs authority in an entry is proved by a signature that every node checks here.
+//! `apply` is total: a refused or malformed entry yields an [`Outcome`], and the only failure is a [`StoreFault`]. It
+//! reads no clock and draws no randomness; the time is in the entry. Raft is trusted only for order and durability:
+//! whatever needs authority in an entry is proved by a signature that every node checks here.
 
 pub(crate) mod access;
 mod action;
@@ -102,9 +102,9 @@ pub(crate) fn split_stop<T>(result: Result<T, Stop>) -> Result<Result<T, Refusal
 pub struct Applied {
     /// The outcome of the entry.
     pub outcome: Outcome,
-    /// Root of the history right after it.
+    /// The root of the history right after the entry.
     pub root: Digest,
-    /// The hash of its ordered writes, as recorded in its leaf.
+    /// The hash of the entry's writes in key order, as recorded in its leaf.
     pub writes: Digest,
 }
 
@@ -291,8 +291,8 @@ fn start(
     Ok(Outcome::Started)
 }
 
-/// Verifies an ordered request and decides it under the current permissions. Until it expires, a replay returns the
-/// same outcome.
+/// Verifies a committed request and decides it under the current permissions. Until the request expires, a replay
+/// returns the same outcome.
 fn apply_request(
     tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
@@ -324,7 +324,7 @@ fn apply_request(
     if matches!(&outcome, Outcome::Refused(refusal) if refusal.code == ErrorCode::SecondFactorNeeded) {
         return Ok(outcome);
     }
-    // A correction is remembered for as long as it could be accepted, whatever its own expiry.
+    // A correction of state time is remembered for as long as it could be accepted, whatever its own expiry.
     let expires_ms =
         body.expires_ms.max(if is_correction { cluster.time_ms.saturating_add(2 * limits::CLOCK_STEP_MS) } else { 0 });
     let record = RequestRecord { digest: verified.digest(), expires_ms, outcome: outcome.without_words() };
@@ -410,7 +410,7 @@ impl StreamDigest {
         w.bytes(value);
         self.0.update(w.finish());
     }
-    /// The digest.
+    /// The digest of all pairs that were added.
     #[must_use]
     pub fn finish(self) -> Digest {
         use sha2::Digest as _;

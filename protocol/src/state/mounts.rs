@@ -25,7 +25,7 @@ use crate::model::secret::{SecretPath, SecretRules};
 use crate::model::settings::Setting;
 use crate::state::counters::{add, counter};
 
-/// Mounts on one page. It holds all that have the same first segment.
+/// The number of mounts on one page: enough for all mounts that have the same first path segment.
 const PAGE: usize = limits::MOUNTS_OF_TENANT + 1;
 
 /// The answer to [`MountCommand::List`].
@@ -34,11 +34,11 @@ const PAGE: usize = limits::MOUNTS_OF_TENANT + 1;
 pub struct MountPage {
     /// The mounts, by path.
     pub mounts: Vec<Mount>,
-    /// Whether more follow the last one.
+    /// Whether more mounts follow this page.
     pub has_more: bool,
     /// Whether the setting `strict-mounts` is enabled.
     pub is_strict: bool,
-    /// Whether the prefix is the name of a tenant.
+    /// Whether the requested prefix is the name of a tenant.
     pub is_tenant: bool,
 }
 crate::wire_struct!(MountPage { mounts, has_more, is_strict, is_tenant });
@@ -132,7 +132,8 @@ pub(crate) fn store(tables: &mut Transaction<'_>, mount: &Mount) -> Result<(), S
     Ok(())
 }
 
-/// What a mount still holds that is not deleted, in a word.
+/// What a mount still holds, such as "secrets" or "keys", for the refusal to remove it. `None` if it holds nothing in
+/// use.
 fn contents(tables: &impl Tables, mount: &Mount) -> Result<Option<&'static str>, StoreFault> {
     let has = |table: &[u8], prefix: &str, is_live: &dyn Fn(&[u8]) -> Result<bool, StoreFault>| {
         let prefix = [table, prefix.as_bytes()].concat();
@@ -151,7 +152,8 @@ fn contents(tables: &impl Tables, mount: &Mount) -> Result<Option<&'static str>,
     })
 }
 
-/// The requester's rights were checked against the key as it is now, so it must exist.
+/// Checks that a mount's new signing key exists. The requester's rights were checked against the key as it is now, not
+/// against one that is created later.
 pub(super) fn check_authority(tables: &impl Tables, name: &Name) -> Result<(), Stop> {
     match records::key_named(tables, name)? {
         Some(key) if key.current.is_some() && !key.id.purpose().protects_data() => Ok(()),

@@ -1,6 +1,6 @@
-//! The further keys of PKI mounts, and the certificates that they have issued (`docs/spec/engines.md`).
+//! The additional keys of PKI mounts, and the certificates that the mounts have issued (`docs/spec/engines.md`).
 //!
-//! Certificates have quotas of their own, so that no number of them takes room from revocations, roles or secrets.
+//! Certificates have quotas of their own, so that they cannot crowd out revocations, roles or secrets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ use crate::model::mount::{Engine, Mount};
 /// The most batches of expired certificates that one request removes to make room.
 const EVICTIONS: usize = 8;
 
-/// The further keys of the mounts that have any.
+/// The additional keys of each mount that has any.
 pub(crate) type MountKeys = BTreeMap<Name, BTreeSet<Name>>;
 
 fn keys(tables: &impl Tables, mount: &Name) -> Result<BTreeSet<Name>, StoreFault> {
@@ -63,11 +63,11 @@ fn check_mount(tables: &impl Tables, mount: &Name) -> Result<(), Stop> {
     }
 }
 
-/// Writes the further keys of a mount, within the limit.
+/// Writes the additional keys of a mount, within the limit.
 pub(super) fn set_keys(tables: &mut Transaction<'_>, mount: &Name, keys: &BTreeSet<Name>) -> Result<(), Stop> {
     let row = schema::mount_keys(mount);
     match keys.len() {
-        // No write without a row, since earlier state versions have none.
+        // Do not remove a row that does not exist: earlier state versions did not, and their writes are hashed.
         0 if tables.get(&row)?.is_none() => {}
         0 => tables.remove(row),
         1..=limits::KEYS_OF_MOUNT => tables.put(row, keys),
@@ -76,7 +76,7 @@ pub(super) fn set_keys(tables: &mut Transaction<'_>, mount: &Name, keys: &BTreeS
     Ok(())
 }
 
-/// Restores the further keys of the mounts that are restored.
+/// Restores the additional keys of the mounts that are restored.
 pub(super) fn import(tables: &mut Transaction<'_>, saved: &MountKeys) -> Result<(), Stop> {
     for (mount, keys) in saved {
         if is_pki(tables, mount)? {
@@ -90,11 +90,12 @@ pub(super) fn import(tables: &mut Transaction<'_>, saved: &MountKeys) -> Result<
 struct Quota {
     row: Vec<u8>,
     bytes: u64,
-    /// The first segment of its mounts; none for the cluster's quota.
+    /// The first path segment of the mounts that share this quota. `None` for the cluster's quota.
     first: Option<String>,
 }
 
-/// Mounts with the same first segment share a quota, so that a tenant cannot take the cluster's with many mounts.
+/// The two quotas that a mount's certificates count against. Mounts with the same first segment share the first, so
+/// that a tenant cannot exhaust the cluster's with many mounts.
 fn quotas(mount: &Name) -> [Quota; 2] {
     let first = mount.as_str().split('/').next().unwrap_or_default();
     let quota = |first: Option<&str>, bytes| Quota {
@@ -105,7 +106,7 @@ fn quotas(mount: &Name) -> [Quota; 2] {
     [quota(Some(first), limits::CERTIFICATES_BYTES_OF_TENANT), quota(None, limits::CERTIFICATES_BYTES)]
 }
 
-/// What the rows of a certificate take, with room for their keys.
+/// The bytes that a certificate counts against the quotas, including an allowance for the keys of its rows.
 fn size(mount: &Name, certificate: &IssuedCertificate) -> i64 {
     i64::try_from(certificate.der.0.len() + 4 * certificate.serial.0.len() + 2 * mount.as_str().len() + 32)
         .unwrap_or(i64::MAX)
@@ -142,7 +143,7 @@ fn forget(tables: &mut Transaction<'_>, mount: &Name, before_s: u64) -> Result<(
     Ok(())
 }
 
-/// The first mount of a quota that has an expired certificate. It reads one row for each mount.
+/// The first mount under a quota that has an expired certificate. Reads one row for each mount.
 fn mount_with_expired(tables: &impl Tables, quota: &Quota, now_s: u64) -> Result<Option<Name>, StoreFault> {
     let prefix = [schema::CERTIFICATE_EXPIRIES, quota.first.as_deref().unwrap_or_default().as_bytes()].concat();
     let mut after = Vec::new();
@@ -159,12 +160,12 @@ fn mount_with_expired(tables: &impl Tables, quota: &Quota, now_s: u64) -> Result
     Ok(None)
 }
 
-/// If a quota is full, the expired certificates within it make room.
+/// Stores certificates. If that exceeds a quota, expired certificates under the same quota are evicted first.
 fn store(tables: &mut Transaction<'_>, mount: &Name, new: &[IssuedCertificate], now_s: u64) -> Result<(), Stop> {
     for certificate in new {
         let row = schema::certificate(mount, &certificate.serial.0);
         if tables.get(&row)?.is_none() {
-            // The last second is kept for the removal of all.
+            // `u64::MAX` is reserved, so that removing everything that expires before it removes all certificates.
             let certificate =
                 IssuedCertificate { expiry_s: certificate.expiry_s.min(u64::MAX - 1), ..certificate.clone() };
             tables.put(row, &certificate);

@@ -17,12 +17,12 @@ use crate::format::v1::outcome::Outcome;
 pub use crate::format::{FIRST_STATE_VERSION, STATE_VERSION};
 use crate::model::lifecycle::{Event, KeyState, Verdict, decide};
 
-/// The cluster.
+/// The cluster's identity, versions and state time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterRecord {
-    /// Hash of genesis.
+    /// The cluster id: the hash of the genesis file.
     pub cluster: ClusterId,
-    /// Its name.
+    /// The cluster's name.
     pub name: Name,
     /// The version of the rules that `apply` follows.
     pub state_version: u32,
@@ -30,58 +30,58 @@ pub struct ClusterRecord {
     pub membership: u64,
     /// State time, milliseconds since 1970: the highest time of any entry so far, unless it was set back.
     pub time_ms: u64,
-    /// Whether the start certificate was ordered.
+    /// Whether the start certificate was committed.
     pub started: bool,
     /// The Raft snapshot interval, in entries.
     pub checkpoint_entries: u64,
 }
 crate::wire_struct!(ClusterRecord { cluster, name, state_version, membership, time_ms, started, checkpoint_entries });
 
-/// A client.
+/// A registered client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClientRecord {
-    /// Its name.
+    /// The client's name.
     pub name: Name,
-    /// Its identity.
+    /// The client's identity.
     pub key: PublicKey,
-    /// Its role grants.
+    /// The client's role grants.
     pub grants: BTreeSet<Grant>,
-    /// When it was registered, state time.
+    /// When the client was registered, state time.
     pub added_ms: u64,
-    /// Its second-factor credentials.
+    /// The client's second-factor credentials.
     pub credentials: Credentials,
 }
 crate::wire_struct!(ClientRecord { name, key, grants, added_ms, credentials });
 
-/// A key.
+/// A named key, apart from its versions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyRecord {
-    /// Hash of the signed create request.
+    /// The key id: the hash of the signed request that created the key.
     pub id: KeyId,
-    /// Its name.
+    /// The key's name.
     pub name: Name,
     /// Only distinguishes the log key. All other keys have `Sign` here, whatever their purpose; use [`KeyId::kind`].
     pub purpose: Purpose,
     /// Always `Ed25519`, the one value of this released type. [`KeyId::suite`] gives the real suite.
     pub suite: Suite,
-    /// Tags.
+    /// The key's tags, which policies can read.
     pub tags: BTreeMap<String, String>,
-    /// The key that it succeeds or accompanies. Access to it is decided on that key's name.
+    /// The key that this key succeeds or accompanies. Access is decided on the parent's name.
     pub parent: Option<KeyId>,
-    /// Pseudonym of the client that created it.
+    /// Pseudonym of the client that created the key.
     pub created_by: Name,
-    /// State time of its creation.
+    /// State time of the key's creation.
     pub created_ms: u64,
-    /// The version that signs, or would if it were not suspended.
+    /// The version that signs, or would if the key were not suspended.
     pub current: Option<KeyVersion>,
     /// The newest version.
     pub latest: KeyVersion,
-    /// Its policy.
+    /// The key's policy.
     pub policy: KeyPolicy,
-    /// If the maximum staleness was lowered: its highest earlier value in milliseconds, and the index of the entry that
-    /// lowered it.
+    /// If the maximum staleness was lowered: the key's highest earlier value in milliseconds, and the index of the
+    /// entry that lowered it.
     pub lowered: Option<(u32, u64)>,
-    /// Its scheduled actions.
+    /// The key's scheduled actions.
     pub schedules: Schedules,
 }
 crate::wire_struct!(KeyRecord {
@@ -139,19 +139,19 @@ crate::wire_struct!(DestructionRecord { at_ms, before });
 /// A version of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VersionRecord {
-    /// Its number.
+    /// The version's number.
     pub number: KeyVersion,
-    /// Its state as it was last written; see [`VersionRecord::state_at`].
+    /// The version's state as it was last written; see [`VersionRecord::state_at`].
     pub state: KeyState,
-    /// State time of its creation.
+    /// State time of the version's creation.
     pub created_ms: u64,
-    /// When it expires.
+    /// When the version expires.
     pub expires_ms: Option<u64>,
-    /// Why it was revoked.
+    /// Why the version was revoked.
     pub reason: Option<String>,
-    /// The nodes assigned to hold its shares.
+    /// The nodes assigned to hold the version's shares.
     pub roster: Vec<NodeId>,
-    /// The number of holders required to use it.
+    /// The number of holders required to use the version.
     pub threshold: Threshold,
     /// The results of recent attempts, oldest first; at most [`crate::limits::ATTEMPTS_KEPT`]. See
     /// [`VersionRecord::remember`].
@@ -173,17 +173,17 @@ pub struct VersionRecord {
     pub refresh_ms: Option<u64>,
     /// When healing last began for each node, state time.
     pub healed: BTreeMap<NodeId, u64>,
-    /// When each node last withdrew a report that its share was missing, state time.
+    /// When each node last withdrew a report that the version's share was missing, state time.
     pub found: BTreeMap<NodeId, u64>,
     /// A destruction under way or done.
     pub destruction: Option<DestructionRecord>,
     /// When the next automatic rotation is due, state time.
     pub rotate_ms: Option<u64>,
-    /// When it reaches the maximum age in its key's policy.
+    /// When the version reaches the maximum age in its key's policy.
     pub ends_ms: Option<u64>,
-    /// Until when clients accept its signatures. Set when it is superseded, if its key has a grace period.
+    /// Until when clients accept the version's signatures. Set when it is superseded, if its key has a grace period.
     pub grace_ends_ms: Option<u64>,
-    /// The number of serials granted so far.
+    /// The number of serial numbers granted so far, if the key has a use limit.
     pub uses: u64,
 }
 crate::wire_struct!(VersionRecord {
@@ -267,12 +267,12 @@ impl VersionRecord {
             self.attempts.remove(oldest);
         }
     }
-    /// When it expires: the earliest of its expiry date, its maximum age and the end of its grace period.
+    /// When the version expires: the earliest of its expiry date, its maximum age and the end of its grace period.
     #[must_use]
     pub fn expiry_ms(&self) -> Option<u64> {
         self.expires_ms.into_iter().chain(self.ends_ms).chain(self.grace_ends_ms).min()
     }
-    /// Its state at `now_ms`. Expiry takes effect without a log entry.
+    /// The version's state at `now_ms`. Expiry takes effect without a log entry.
     #[must_use]
     pub fn state_at(&self, now_ms: u64) -> KeyState {
         let due = self.expiry_ms().is_some_and(|at| now_ms >= at);
@@ -283,14 +283,14 @@ impl VersionRecord {
     }
 }
 
-/// The stored outcome of an ordered request, which makes a replay idempotent.
+/// The stored outcome of a committed request, which makes a replay idempotent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequestRecord {
-    /// Digest of its body.
+    /// Digest of the request's body.
     pub digest: Digest,
     /// When the record may be removed.
     pub expires_ms: u64,
-    /// Its outcome.
+    /// The request's outcome.
     pub outcome: Outcome,
 }
 crate::wire_struct!(RequestRecord { digest, expires_ms, outcome });

@@ -12,7 +12,7 @@ use crate::command::request::SigningCommand;
 use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
 
-/// The last entry that lifted the bans of a node.
+/// The index of the last entry that lifted the bans on a node.
 ///
 /// # Errors
 /// [`StoreFault`] when the tables cannot be read.

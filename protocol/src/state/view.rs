@@ -32,35 +32,35 @@ pub use self::safeguards::Safeguards;
 /// A version of a key as clients see it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VersionView {
-    /// Its number.
+    /// The version's number.
     pub number: KeyVersion,
-    /// Its state at the time of the view.
+    /// The version's state at the time of the view.
     pub state: KeyState,
-    /// Why it was revoked.
+    /// Why the version was revoked.
     pub reason: Option<String>,
-    /// When it was created.
+    /// When the version was created.
     pub created_ms: u64,
-    /// When it expires.
+    /// When the version expires.
     pub expires_ms: Option<u64>,
-    /// The nodes assigned to hold its shares.
+    /// The nodes assigned to hold the version's shares.
     pub roster: Vec<NodeId>,
-    /// The number of holders required to use it.
+    /// The number of holders required to use the version.
     pub threshold: Threshold,
     /// The results of recent attempts, oldest first.
     pub attempts: Vec<AttemptRecord>,
     /// The running or queued share operation.
     pub running: Option<OperationView>,
-    /// Its shares.
+    /// The version's shares.
     pub shares: Option<SharesView>,
-    /// When the erasure of its shares begins or began.
+    /// When the erasure of the version's shares begins or began.
     pub destroy_ms: Option<u64>,
-    /// Its certificate, which the client verifies.
+    /// The version's certificate, which the client verifies.
     pub certificate: Option<KeyCertificate>,
     /// When the next automatic rotation is due.
     pub rotate_ms: Option<u64>,
     /// The number of serials granted so far, if the key has a use limit.
     pub uses: u64,
-    /// Until when its signatures are accepted, if it was superseded and its key has a grace period.
+    /// Until when the version's signatures are accepted, if it was superseded and its key has a grace period.
     pub grace_ends_ms: Option<u64>,
 }
 crate::wire_struct!(VersionView {
@@ -84,15 +84,16 @@ crate::wire_struct!(VersionView {
 /// A scheduled action as clients see it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScheduledView {
-    /// Its number.
+    /// The scheduled action's number.
     pub number: u32,
     /// The requested time of execution, milliseconds since 1970.
     pub at_ms: u64,
-    /// The action.
+    /// The action to execute.
     pub planned: Planned,
-    /// The versions that it applies to.
+    /// The versions that the scheduled action applies to.
     pub version: VersionSelector,
-    /// The client that scheduled it; `None` if that client was removed, in which case the action is not executed.
+    /// The client that scheduled the scheduled action; `None` if that client was removed, in which case the action is
+    /// not executed.
     pub client: Option<Name>,
 }
 crate::wire_struct!(ScheduledView { number, at_ms, planned, version, client });
@@ -100,27 +101,27 @@ crate::wire_struct!(ScheduledView { number, at_ms, planned, version, client });
 /// A key as clients see it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyView {
-    /// Hash of the signed create request.
+    /// The key id: the hash of the signed request that created the key.
     pub id: KeyId,
-    /// Its name.
+    /// The key's name.
     pub name: Name,
     /// Only distinguishes the log key. All other keys have `Sign` here, whatever their purpose; use [`KeyView::kind`].
     pub purpose: Purpose,
     /// Always `Ed25519`, the one value of this released type. [`KeyView::kind`] gives the real suite.
     pub suite: Suite,
-    /// Tags.
+    /// The key's tags, which policies can read.
     pub tags: BTreeMap<String, String>,
-    /// Name of the client that created it.
+    /// Name of the client that created the key.
     pub created_by: Name,
-    /// When it was created.
+    /// When the key was created.
     pub created_ms: u64,
-    /// The version that signs, or would if it were not suspended.
+    /// The version that signs, or would if the key were not suspended.
     pub current: Option<KeyVersion>,
-    /// Its policy.
+    /// The key's policy.
     pub policy: KeyPolicy,
     /// All versions, ascending.
     pub versions: Vec<VersionView>,
-    /// Its scheduled actions, in order of number.
+    /// The key's scheduled actions, in order of number.
     pub schedules: Vec<ScheduledView>,
 }
 crate::wire_struct!(KeyView {
@@ -147,17 +148,17 @@ impl VersionView {
 }
 
 impl KeyView {
-    /// What it is for and, if it signs, its suite.
+    /// The key's purpose and, for a signing key, its suite.
     #[must_use]
     pub fn kind(&self) -> KeyKind {
         self.id.kind()
     }
-    /// Whether it is the log key, which signs checkpoints and nothing for clients.
+    /// Whether the key is the log key, which signs checkpoints and nothing for clients.
     #[must_use]
     pub fn is_log_key(&self) -> bool {
         self.purpose == Purpose::Checkpoint
     }
-    /// What it may sign.
+    /// What the key may sign.
     #[must_use]
     pub fn payload_rule(&self) -> PayloadRule<'_> {
         self.policy.content.decoded()
@@ -312,21 +313,21 @@ pub fn client_page(
 /// A node as the queried node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeView {
-    /// Its id.
+    /// The node's id.
     pub id: NodeId,
-    /// Its name.
+    /// The node's name.
     pub name: Name,
-    /// Whether the queried node can reach it.
+    /// Whether the queried node can reach this node.
     pub reachable: bool,
-    /// `leader`, `follower`, `candidate`, `learner` or `unknown`.
+    /// The node's Raft role: `leader`, `follower`, `candidate`, `learner` or `unknown`.
     pub role: String,
-    /// The index of the last entry that it applied.
+    /// The index of the last entry that the node applied.
     pub applied_index: Option<u64>,
-    /// Its release.
+    /// The node's release.
     pub release: String,
-    /// The id of its current boot.
+    /// The id of the node's current boot.
     pub boot: Option<BootId>,
-    /// The blame evidence that the queried node has against it.
+    /// The blame evidence that the queried node has against this node.
     pub blamed: Option<BlamedView>,
 }
 crate::wire_struct!(NodeView { id, name, reachable, role, applied_index, release, boot, blamed });
@@ -338,23 +339,23 @@ pub struct BlamedView {
     pub count: u64,
     /// The kind of the latest violation.
     pub kind: BlameKind,
-    /// When that was detected, by the queried node's clock, milliseconds since 1970.
+    /// When the latest violation was detected, by the queried node's clock, milliseconds since 1970.
     pub time_ms: u64,
 }
 crate::wire_struct!(BlamedView { count, kind, time_ms });
 
-/// A key in the status.
+/// A summary of one key, in the cluster's status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyStatus {
-    /// Its name.
+    /// The key's name.
     pub name: Name,
     /// The current version, or the latest if there is no current one.
     pub version: KeyVersion,
-    /// Its state.
+    /// The version's state.
     pub state: KeyState,
-    /// The number of holders required to use it.
+    /// The number of holders required to use the version.
     pub threshold: Threshold,
-    /// Holders.
+    /// The nodes that hold a share.
     pub holders: Vec<NodeId>,
     /// Holders that can be reached.
     pub usable: Vec<NodeId>,
@@ -372,9 +373,9 @@ crate::wire_struct!(KeyStatus { name, version, state, threshold, holders, usable
 /// The cluster as the queried node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StatusView {
-    /// The cluster.
+    /// The cluster id.
     pub cluster: ClusterId,
-    /// Its name.
+    /// The cluster's name.
     pub name: Name,
     /// The queried node.
     pub asked: NodeId,
@@ -422,11 +423,11 @@ pub struct ExplainView {
     pub node: NodeId,
     /// The request.
     pub request: RequestId,
-    /// Its client, by name if it is registered.
+    /// The request's client, by name if it is registered.
     pub client: String,
     /// The requested action.
     pub action: String,
-    /// When it was decided, by the node's clock.
+    /// When the request was decided, by the node's clock.
     pub time_ms: u64,
     /// Whether the node contributed.
     pub granted: bool,

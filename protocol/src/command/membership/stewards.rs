@@ -17,7 +17,7 @@ impl Membership {
         is_administrator || (is_operator && action.properties().about == About::Members)
     }
 
-    /// Whether a client is an administrator or operator.
+    /// Whether a client is an administrator or operator, and so a membership signer.
     #[must_use]
     pub fn is_steward(&self, name: &Name) -> bool {
         self.administrators.contains_key(name) || self.operators.contains_key(name)

@@ -25,17 +25,17 @@ pub use self::properties::Path;
 pub enum Action {
     /// Creates a key and its first version.
     CreateKey {
-        /// Its name.
+        /// The key's name.
         name: Name,
-        /// Its algorithm.
+        /// The key's algorithm.
         suite: Suite,
         /// Who holds shares of the first version.
         plan: RosterPlan,
-        /// Tags, sorted.
+        /// The key's tags, which policies can read.
         tags: BTreeMap<String, String>,
         /// When versions expire, milliseconds since 1970.
         expires_ms: Option<u64>,
-        /// Its key policy.
+        /// The key's key policy.
         policy: KeyPolicy,
         /// The key ceremony, if the key is created in one.
         ceremony: Option<KeyCeremony>,
@@ -44,7 +44,7 @@ pub enum Action {
     RotateKey {
         /// Who holds shares of the new version.
         plan: RosterPlan,
-        /// When it expires, milliseconds since 1970.
+        /// When the new version expires, milliseconds since 1970.
         expires_ms: Option<u64>,
     },
     /// Stops signing until resumed.
@@ -53,7 +53,7 @@ pub enum Action {
     ResumeKey,
     /// Revokes permanently.
     RevokeKey {
-        /// The reason.
+        /// The reason for the revocation.
         reason: String,
     },
     /// Erases every share.
@@ -69,14 +69,14 @@ pub enum Action {
     Sign,
     /// Reads one key, by name.
     ShowKey {
-        /// Its name.
+        /// The key's name.
         name: Name,
     },
     /// Reads a page of keys.
     ListKeys {
-        /// Names after this one.
+        /// List the keys whose names sort after this one.
         after: String,
-        /// At most this many.
+        /// The maximum number of keys.
         limit: u32,
         /// Only keys with all of these tags.
         tags: BTreeMap<String, String>,
@@ -90,23 +90,23 @@ pub enum Action {
     },
     /// Registers a client under a name, or adds a grant to it.
     AddClient {
-        /// Its name.
+        /// The client's name.
         name: Name,
-        /// Its identity.
+        /// The client's identity.
         key: PublicKey,
-        /// What it may do.
+        /// What the client may do.
         grant: Grant,
     },
     /// Removes a client.
     RemoveClient {
-        /// Its name.
+        /// The client's name.
         name: Name,
     },
     /// Reads a page of clients.
     ListClients {
-        /// Names after this one.
+        /// List the clients whose names sort after this one.
         after: String,
-        /// At most this many.
+        /// The maximum number of clients.
         limit: u32,
     },
     /// Raises the state version.
@@ -135,23 +135,23 @@ pub enum Action {
     ListOperations {
         /// The id of the operation to continue after. Empty for the first page.
         after: Vec<u8>,
-        /// At most this many.
+        /// The maximum number of operations.
         limit: u32,
     },
     /// Adds a member to the cluster.
     AddMember {
-        /// Its node id, which must never have been used.
+        /// The member's node id, which must never have been used.
         id: NodeId,
         /// The member; its role says whether it votes.
         member: Member,
-        /// The id of its store.
+        /// The id of the member's store.
         store: StoreId,
     },
     /// Removes a member.
     RemoveMember {
-        /// Its number.
+        /// The member's number.
         id: NodeId,
-        /// Whether to remove it even though keys need its shares. It will not return to erase them.
+        /// Whether to remove the member even though keys need its shares. It will not return to erase them.
         lost: bool,
     },
     /// Replaces a member with a new one.
@@ -162,37 +162,37 @@ pub enum Action {
         id: NodeId,
         /// The new member.
         member: Member,
-        /// The id of its store.
+        /// The id of the new member's store.
         store: StoreId,
         /// Whether to remove the old member even though keys need its shares.
         lost: bool,
     },
     /// Changes a member's addresses.
     MoveMember {
-        /// Its number.
+        /// The member's number.
         id: NodeId,
-        /// Where peers reach it from now on.
+        /// Where peers reach the member from now on.
         peer_address: String,
-        /// Where clients reach it from now on.
+        /// Where clients reach the member from now on.
         client_address: String,
     },
     /// Reads the members, and the changes after a version of the membership.
     ListMembers {
-        /// The version.
+        /// List the changes after this membership version.
         after_version: u64,
     },
     /// Reads the results of the asked node's self-checks.
     Doctor,
     /// Creates or replaces a policy.
     PutPolicy {
-        /// Its name.
+        /// The policy's name.
         name: Name,
         /// One or more statements in the language of `docs/spec/policy.md`.
         text: String,
     },
     /// Removes a policy.
     RemovePolicy {
-        /// Its name.
+        /// The policy's name.
         name: Name,
     },
     /// Adds clients to a group.
@@ -206,16 +206,16 @@ pub enum Action {
     RemoveFromGroup {
         /// The group.
         group: Name,
-        /// Clients that are in it.
+        /// Clients that are in the group.
         clients: BTreeSet<Name>,
     },
     /// Reads all policies.
     ListPolicies,
     /// Reads a page of the clients that are in any group, with their groups.
     ListGroups {
-        /// Clients after this one.
+        /// List the clients whose names sort after this one.
         after: String,
-        /// At most this many.
+        /// The maximum number of clients.
         limit: u32,
     },
     /// Evaluates the policies for a hypothetical request that has this request's attributes.
@@ -250,7 +250,7 @@ pub enum Action {
     },
     /// Withdraws the client's own proposal.
     Withdraw {
-        /// Its digest.
+        /// The digest of the proposed request.
         proposal: Digest,
     },
     /// Reads pending and past proposals.
@@ -266,7 +266,7 @@ pub enum Action {
     },
     /// Cancels a scheduled action.
     CancelSchedule {
-        /// Its number.
+        /// The number of the scheduled action.
         number: u32,
     },
     /// Sets the cluster-wide rules for a key class.
@@ -282,9 +282,9 @@ pub enum Action {
     ReadEvents {
         /// Events after this position, oldest first. `None` selects the newest events.
         after: Option<Place>,
-        /// At most this many.
+        /// The maximum number of events.
         limit: u32,
-        /// Which ones.
+        /// The events to include.
         filter: Filter,
     },
     /// Adds a second credential to a client.
@@ -293,7 +293,7 @@ pub enum Action {
         client: Name,
         /// Public key of the credential.
         key: PublicKey,
-        /// Its kind.
+        /// The credential's kind.
         kind: CredentialKind,
     },
     /// Removes a second credential from a client.
@@ -309,12 +309,12 @@ pub enum Action {
         node: NodeId,
         /// The check value.
         check: Digest,
-        /// The release that it runs.
+        /// The release that the holder runs.
         release: String,
     },
     /// Commits the digest of a key ceremony's record to the history. No attestation is accepted afterwards.
     CloseCeremony {
-        /// The digest.
+        /// The digest of the ceremony's record.
         record: Digest,
     },
     /// Reads the ceremony of a key, by name.

@@ -14,14 +14,14 @@ use crate::model::event_kind::Kind;
 pub enum ApprovalCommand {
     /// Tells the approvers why the requester has made a proposal. It cannot be changed afterwards.
     Justify {
-        /// The proposal, which must still wait.
+        /// The proposal, which must still be pending.
         proposal: Digest,
-        /// Up to [`limits::REASON_BYTES`].
+        /// The justification, of up to [`limits::REASON_BYTES`] bytes.
         text: String,
     },
     /// Asks for the details of each proposal that the client may see, by digest.
     ListDetails,
-    /// Asks for one approval of all steps of a replacement. By itself it changes no member.
+    /// Asks for one approval that covers all steps of a node's replacement. The command itself changes no member.
     PlanReplacement(Replacement),
 }
 crate::wire_enum!(ApprovalCommand {
@@ -47,7 +47,7 @@ pub struct Replacement {
 crate::wire_struct!(Replacement { old, id, member, store, lost });
 
 impl Replacement {
-    /// The step with which the new node joins.
+    /// The action with which the new node joins.
     pub(crate) fn first_step(&self) -> Action {
         let Self { old, id, member, store, lost } = self.clone();
         if lost {

@@ -70,7 +70,7 @@ pub enum BackupCommand {
     },
     /// Asks a voter to check a manifest against its state and sign it.
     Attest(Manifest),
-    /// Like [`Self::Begin`], but leaves out the keys that need approvals.
+    /// Begins a backup as [`Self::Begin`] does, but leaves out the keys that need approvals.
     BeginUnattended,
 }
 crate::wire_enum!(BackupCommand {

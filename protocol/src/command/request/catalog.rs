@@ -13,7 +13,7 @@ use crate::model::event_kind::Kind;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct EntryChange {
-    /// Refuse the change unless the entry exists (true), or does not (false).
+    /// If set, the change is refused unless the entry exists (`true`), or does not exist (`false`).
     pub if_exists: Option<bool>,
     /// The key that the entry becomes an alias of.
     pub target: Option<Name>,
@@ -69,9 +69,9 @@ pub enum CatalogCommand {
     Show(Name),
     /// Asks for a [`crate::state::catalog::Page`].
     List {
-        /// Names that start with this.
+        /// List the entries whose names start with this prefix.
         prefix: String,
-        /// Names after this one.
+        /// List the entries whose names sort after this one.
         after: String,
     },
     /// Creates or changes an entry.
@@ -82,7 +82,7 @@ pub enum CatalogCommand {
 crate::wire_enum!(CatalogCommand { 1 => Show(name), 2 => List { prefix, after }, 3 => Change(name, change), 4 => Remove(name) });
 
 impl CatalogCommand {
-    /// The entry that it changes.
+    /// The entry that the command changes.
     pub(crate) const fn changes(&self) -> Option<&Name> {
         match self {
             Self::Show(_) | Self::List { .. } => None,

@@ -68,7 +68,7 @@ impl KeyCeremony {
         self.participants.values().any(|one| one.identity == *identity && one.nodes.contains(&node))
     }
 
-    /// Whether an identity takes part.
+    /// Whether `identity` is a participant's.
     #[must_use]
     pub fn has(&self, identity: &PublicKey) -> bool {
         self.participants.values().any(|one| one.identity == *identity)

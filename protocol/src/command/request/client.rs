@@ -15,16 +15,17 @@ use crate::model::event_kind::Kind;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ClientCommand {
-    /// Gives a client a new identity. With its current identity, it only shortens the overlap.
+    /// Gives a client a new identity. If `key` is already its current identity, only shortens the overlap of earlier
+    /// ones.
     SetIdentity {
         /// The client.
         name: Name,
-        /// Its identity from now on.
+        /// The client's identity from now on.
         key: PublicKey,
         /// How long earlier identities stay valid at most, in milliseconds; up to [`ClientCommand::MAX_OVERLAP_MS`].
         overlap_ms: u64,
     },
-    /// Takes roles from a client, which stays registered.
+    /// Removes roles from a client, which stays registered.
     RemoveGrants {
         /// The client.
         name: Name,
@@ -37,15 +38,15 @@ pub enum ClientCommand {
     ListUsers(Name),
     /// Asks for how many more milliseconds a former identity of a client is valid.
     ShowOverlap(Name),
-    /// Suspends a client, and ends its sessions. It never waits for approvals.
+    /// Suspends a client, and ends its sessions. This command never waits for approvals.
     Suspend(Name),
-    /// Ends the suspension of those of these clients that are suspended.
+    /// Ends the suspensions of these clients. Clients that are not suspended are skipped.
     Resume(BTreeSet<Name>),
     /// Asks for every [`Suspension`](super::Suspension).
     ListSuspended,
     /// Asks for a page of the [removed clients](super::RemovedClient), after this identity.
     ListRemoved(Option<PublicKey>),
-    /// Asks which clients have or had these identities, and for a map of their names. Removed clients are left out.
+    /// Asks for the names of the clients that have or had these identities. Removed clients are left out.
     Identify(BTreeSet<PublicKey>),
 }
 crate::wire_enum!(ClientCommand {

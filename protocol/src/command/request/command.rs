@@ -70,16 +70,18 @@ pub enum Command {
     Import(ImportCommand),
     /// Credential leases.
     Lease(LeaseCommand),
-    /// The configuration as a whole, and atomic changes of access. Any release may change its Rust type.
+    /// The configuration as a whole, and atomic changes of access. Any release may change this variant's Rust type.
     #[doc(hidden)]
     Config(ConfigCommand),
-    /// The ACL policies, auth methods and delegated sessions of an owner. Any release may change its Rust type.
+    /// The ACL policies, auth methods and delegated sessions of an owner. Any release may change this variant's Rust
+    /// type.
     #[doc(hidden)]
     Delegation(DelegationCommand),
-    /// The further keys and the stored certificates of a PKI mount. Any release may change its Rust type.
+    /// The additional keys and the stored certificates of a PKI mount. Any release may change this variant's Rust type.
     #[doc(hidden)]
     Pki(PkiCommand),
-    /// The justifications of proposals, and the approval of a replacement. Any release may change its Rust type.
+    /// The justifications of proposals, and the approval of a replacement. Any release may change this variant's Rust
+    /// type.
     #[doc(hidden)]
     Approval(ApprovalCommand),
 }
@@ -92,7 +94,7 @@ pub(crate) trait Area {
     fn check(&self) -> Result<(), Refusal>;
     /// Describes the operation for approvers, the audit log and events. Text from the client must be quoted.
     fn describe(&self) -> Description;
-    /// The event that its success raises; without one, the outcome decides.
+    /// The event that the command raises when it succeeds. If `None`, the outcome determines the event.
     fn event(&self) -> Option<Kind>;
 }
 
@@ -175,43 +177,43 @@ impl Command {
         in_area!(self, command => command.event())
     }
 
-    /// Its name in logs and errors.
+    /// The command's name in logs and errors.
     #[must_use]
     pub fn name(&self) -> &'static str {
         self.properties().name
     }
 
-    /// A human-readable description of its arguments.
+    /// A human-readable description of the command's arguments.
     #[must_use]
     pub fn arguments(&self) -> String {
         self.describe().arguments
     }
 
-    /// Where it is decided.
+    /// Where the command is decided.
     #[must_use]
     pub fn path(&self) -> Path {
         self.properties().path
     }
 
-    /// Whether its request names an existing key by id.
+    /// Whether the command's request names an existing key by id.
     #[must_use]
     pub fn names_key(&self) -> bool {
         self.properties().about == About::KeyId
     }
 
-    /// Whether it may withdraw a permission. The reply then waits for a barrier.
+    /// Whether the command may withdraw a permission. The reply then waits for a barrier.
     #[must_use]
     pub fn takes_away(&self) -> bool {
         self.properties().effect == Effect::Withdraws
     }
 
-    /// Whether it asks for approval of a use of a key.
+    /// Whether the command asks for approval of a use of a key.
     #[must_use]
     pub fn plans_use(&self) -> bool {
         self.properties().effect == Effect::PlansUse
     }
 
-    /// The secret that it is about.
+    /// The secret that the command is about.
     #[must_use]
     pub fn secret(&self) -> Option<&SecretPath> {
         match self {
@@ -221,7 +223,7 @@ impl Command {
         }
     }
 
-    /// The mount that it is about.
+    /// The mount that the command is about.
     pub(crate) fn mount(&self) -> Option<(&Name, Engine)> {
         match self {
             Self::Mount(command) => command.changes(),
@@ -231,7 +233,7 @@ impl Command {
         }
     }
 
-    /// What policies see as `context.path`: that of a secret or of a derived key.
+    /// The path that policies see as `context.path`: that of the command's secret or derived key.
     pub(crate) fn policy_path(&self) -> Option<&str> {
         match self {
             Self::Evaluate(command) => command.operation().path(),
@@ -239,7 +241,7 @@ impl Command {
         }
     }
 
-    /// The proposal that it approves, rejects or withdraws.
+    /// The proposal that the command approves, rejects or withdraws.
     #[must_use]
     pub fn proposal(&self) -> Option<Digest> {
         self.as_action().and_then(Action::proposal)
@@ -291,21 +293,21 @@ mod sealed {
 
 /// What a request body can hold: an [`Action`], or any [`Command`].
 pub trait AsCommand: Wire + Clone + sealed::Sealed {
-    /// Converts it to a [`Command`].
+    /// Converts the value to a [`Command`].
     fn as_command(&self) -> Cow<'_, Command>;
-    /// The action that it is, if it is one.
+    /// The [`Action`] that the command is or wraps, if any.
     fn as_action(&self) -> Option<&Action>;
-    /// The kind of the key that it creates, if it creates one.
+    /// The kind of the key that the command creates. Ed25519 if it creates none.
     fn new_kind(&self) -> KeyKind;
-    /// The purpose of that key.
+    /// The purpose of the key that the command creates.
     fn new_purpose(&self) -> KeyPurpose {
         self.new_kind().purpose()
     }
-    /// The suite of that key.
+    /// The suite of the key that the command creates.
     fn new_suite(&self) -> KeySuite {
         self.new_kind().suite()
     }
-    /// The id of the key that it creates, if its request has this digest.
+    /// The id of the key that the command creates, if its request has this digest.
     fn new_key_id(&self, request: &Digest) -> KeyId {
         self.new_kind().key_id(request)
     }
@@ -359,7 +361,8 @@ impl Outcome {
             _ => action.takes_away(),
         }
     }
-    /// Like [`Outcome::takes_away`], for any command.
+    /// Whether the reply to `command` waits for a barrier, given this outcome. Extends [`Outcome::takes_away`] to any
+    /// command.
     #[must_use]
     pub fn needs_barrier(&self, command: &Command) -> bool {
         let is_deferred = matches!(self, Self::Waiting { .. } | Self::Dropped { .. });

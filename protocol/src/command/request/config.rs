@@ -18,22 +18,22 @@ use crate::base::limits;
 use crate::base::wire::encode;
 use crate::model::event_kind::Kind;
 
-/// The edits that an event names.
+/// The most edits that an event names.
 const NAMED_IN_EVENT: usize = 8;
 
 /// A command about the configuration as a whole.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ConfigCommand {
-    /// Stores a piece of a change that is too large for one request. It changes no right.
+    /// Stores a piece of a change that is too large for one request. The upload itself changes no right.
     Upload(Piece),
-    /// Makes all edits, or none.
+    /// Applies all edits of a change, or none.
     Apply(AtomicChange),
     /// Asks for the [`Configuration`](crate::state::configuration::Configuration).
     Show,
     /// Asks for a page of [`KeyConfiguration`](crate::state::configuration::KeyConfiguration)s. An empty page is the last.
     ShowKeys {
-        /// Keys after this name.
+        /// List the keys whose names sort after this one.
         after: Option<Name>,
     },
     /// Asks for the uploaded pieces of a proposal that the client may see.
@@ -56,7 +56,7 @@ pub struct Piece {
 crate::wire_struct!(Piece { edits });
 
 impl Piece {
-    /// The digest by which a change refers to it.
+    /// The digest by which an [`AtomicChange`] refers to this piece.
     #[must_use]
     pub fn digest(&self) -> Digest {
         tagged_hash("symbolon/access-piece/v1", &encode(self))
@@ -85,11 +85,11 @@ fn encoded_size(edit: &Edit) -> usize {
 /// A change of clients, groups, policies, tenants and login roles that takes effect in one entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AtomicChange {
-    /// The [digest](AccessState::digest) of the state that it replaces.
+    /// The [digest](AccessState::digest) of the access state that the change was planned against.
     pub replaces: Digest,
-    /// The digests of the pieces with its first edits, in order.
+    /// The digests of the uploaded pieces that hold the change's first edits, in order.
     pub uploaded: Vec<Digest>,
-    /// Its remaining edits.
+    /// The change's remaining edits.
     pub last: Piece,
 }
 crate::wire_struct!(AtomicChange { replaces, uploaded, last });

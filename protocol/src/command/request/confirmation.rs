@@ -7,11 +7,11 @@ use crate::format::v1::outcome::Outcome;
 /// What a node waits for before it reports a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Confirmation {
-    /// A majority of the voters has applied it.
+    /// A majority of the voters has applied the change.
     Majority,
-    /// The barrier's quorum has applied it, so every majority has an honest voter that knows of it.
+    /// The barrier's quorum has applied the change, so every majority has an honest voter that knows of it.
     Voters,
-    /// That, and every affected holder has applied it or lost its lease.
+    /// The barrier's quorum has applied the change, and every affected holder has applied it or lost its lease.
     Holders,
 }
 

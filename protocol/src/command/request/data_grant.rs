@@ -20,7 +20,7 @@ use crate::model::secret::SecretPath;
 pub enum DataRole {
     /// Encrypts, and creates data keys.
     Encrypter,
-    /// Decrypts, and unwraps data keys. It opens no secret.
+    /// Decrypts, and unwraps data keys. This role does not read secrets.
     Decrypter,
     /// Derives keys, and computes and verifies MACs.
     Deriver,
@@ -32,7 +32,8 @@ pub enum DataRole {
     SecretAdmin,
     /// Signs with ECDSA keys: messages, and also digests whose message the holders never see.
     DigestSigner,
-    /// Subdivides its other rights with Vault's policies and auth methods. Its pattern is `*`. From state version 4.
+    /// Subdivides the client's other rights with Vault's policies and auth methods. The role's pattern is always `*`.
+    /// From state version 4.
     Delegator,
 }
 crate::wire_enum!(DataRole {
@@ -62,7 +63,7 @@ impl DataRole {
         Self::DigestSigner,
     ];
 
-    /// Whether it is granted on paths of secrets, not on names of keys.
+    /// Whether the role is granted on paths of secrets, not on names of keys.
     #[must_use]
     pub const fn is_for_secrets(self) -> bool {
         matches!(self, Self::SecretReader | Self::SecretWriter | Self::SecretAdmin)
@@ -123,22 +124,23 @@ impl DataGrant {
 pub enum GrantCommand {
     /// Registers a client, or adds a grant to it.
     Add {
-        /// Its name.
+        /// The client's name.
         name: Name,
-        /// Its identity.
+        /// The client's identity.
         key: PublicKey,
-        /// What it may do.
+        /// What the client may do.
         grant: DataGrant,
     },
     /// Asks for a [`crate::state::data_grants::GrantPage`] without [`DataRole::Delegator`], which release 0.3.0 cannot
     /// decode.
     List {
-        /// Clients after this name.
+        /// List the clients whose names sort after this one.
         after: String,
     },
-    /// The same with every role. From state version 4.
+    /// Asks for a [`crate::state::data_grants::GrantPage`] with every role, including [`DataRole::Delegator`]. From
+    /// state version 4.
     ListAll {
-        /// Clients after this name.
+        /// List the clients whose names sort after this one.
         after: String,
     },
 }

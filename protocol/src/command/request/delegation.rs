@@ -19,15 +19,15 @@ use crate::model::login::{SessionKey, check_subject};
 /// A delegated session that is to be opened.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewToken {
-    /// The key that signs its requests.
+    /// The key that signs the session's requests.
     pub identity: SessionKey,
-    /// Who it is for. The child of a delegated session keeps its parent's.
+    /// The subject that the session is for. The child of a delegated session keeps its parent's subject.
     pub subject: String,
-    /// How long it lasts unless it is renewed, in milliseconds.
+    /// How long the session lasts unless it is renewed, in milliseconds.
     pub ttl_ms: u64,
-    /// How long it lasts with renewals, in milliseconds.
+    /// How long the session lasts with renewals, in milliseconds.
     pub max_ttl_ms: u64,
-    /// What agents enforce or show.
+    /// The token's attributes that agents enforce or show.
     pub details: TokenDetails,
 }
 crate::wire_struct!(NewToken { identity, subject, ttl_ms, max_ttl_ms, details });
@@ -35,15 +35,15 @@ crate::wire_struct!(NewToken { identity, subject, ttl_ms, max_ttl_ms, details })
 /// When the renewals of a token end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TokenEnd {
-    /// With its `max_ttl_ms`.
+    /// Renewals end at the token's `max_ttl_ms`.
     AtMaxTtl,
-    /// Only with its parent's. This takes a periodic token.
+    /// Renewals end only when the parent session does. Allowed only for a periodic token.
     Never,
 }
 crate::wire_enum!(TokenEnd { 1 => AtMaxTtl, 2 => Never });
 
 impl NewToken {
-    /// How long it lasts with renewals, in milliseconds.
+    /// How long the session lasts with renewals, in milliseconds.
     pub(crate) const fn longest_ms(&self, end: TokenEnd) -> u64 {
         match end {
             TokenEnd::AtMaxTtl => self.max_ttl_ms,
@@ -70,9 +70,10 @@ impl NewToken {
 /// A command about one owner's records or sessions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DelegationCommand {
-    /// The owner. Only it and its own child sessions change anything, and its delegated sessions if it has consented.
+    /// The owner. Only the owner and its own child sessions change anything, and its delegated sessions if it has
+    /// consented.
     pub owner: Name,
-    /// What is asked for.
+    /// The requested operation.
     pub operation: Delegation,
 }
 crate::wire_struct!(DelegationCommand { owner, operation });
@@ -85,12 +86,12 @@ pub enum Delegation {
     Put {
         /// The new record.
         record: Record,
-        /// The digest of the record that it replaces.
+        /// The digest of the record that is replaced. `None` if the record is new.
         replaces: Option<Digest>,
-        /// The digest of its parent.
+        /// The digest of the record's parent, if it has one.
         parent: Option<Digest>,
     },
-    /// Removes a record with all below it. The sessions of a removed role end.
+    /// Removes a record and the records below it. The sessions of a removed role end.
     Remove(RecordId),
     /// Opens a session with the policies of a role, for a credential that the requester has checked.
     LogIn {
@@ -98,18 +99,18 @@ pub enum Delegation {
         mount: Name,
         /// The role.
         role: Name,
-        /// The digest of the mount and role against which it checked, which must still be in force.
+        /// The digest of the mount and role against which the credential was checked. They must still be unchanged.
         checked: Digest,
-        /// For AppRole, the hash of the secret id. It loses one use.
+        /// For AppRole, the hash of the secret id, which loses one use.
         secret_id: Option<Digest>,
         /// The session.
         token: NewToken,
     },
-    /// Opens a session with policies. A delegated session may ask too, for a child with a subset of its own.
+    /// Opens a session with policies. A delegated session may ask too, for a child with a subset of its own policies.
     CreateToken {
         /// The names of the policies, which need not exist.
         policies: BTreeSet<Name>,
-        /// Whether it outlives the session that asks.
+        /// Whether the new session outlives the requesting session.
         is_orphan: bool,
         /// The session.
         token: NewToken,
@@ -118,47 +119,47 @@ pub enum Delegation {
     RenewToken(PublicKey, u64),
     /// Revokes one of the owner's sessions, and its children.
     RevokeToken(PublicKey),
-    /// Asks for those of some records that exist.
+    /// Asks for records by id. Records that do not exist are left out.
     Show(BTreeSet<RecordId>),
     /// Asks for a page of records.
     List {
-        /// Which ones.
+        /// The collection to list.
         collection: Collection,
-        /// Records after this one.
+        /// List the records after this one.
         after: Option<RecordId>,
     },
-    /// Asks for a mount's role, by the hash of what a login calls it.
+    /// Asks for a mount's role, by the hash of its login name: its role id for AppRole, and otherwise its name.
     FindRole(Name, Digest),
     /// Asks for one of the owner's sessions.
     ShowToken(PublicKey),
     /// Asks for a page of the owner's sessions, after an identity.
     ListTokens(Option<PublicKey>),
-    /// [`Delegation::LogIn`], with what the credential has shown about its subject.
+    /// Opens a session as [`Delegation::LogIn`] does, and records what the credential has shown about its subject.
     LogInAs {
         /// The path of the auth mount.
         mount: Name,
         /// The role.
         role: Name,
-        /// The digest of the mount and role against which it checked, which must still be in force.
+        /// The digest of the mount and role against which the credential was checked. They must still be unchanged.
         checked: Digest,
-        /// For AppRole, the hash of the secret id. It loses one use.
+        /// For AppRole, the hash of the secret id, which loses one use.
         secret_id: Option<Digest>,
         /// The session.
         token: NewToken,
-        /// When its renewals end.
+        /// When the session's renewals end.
         end: TokenEnd,
-        /// What templates and groups take.
+        /// The subject's attributes, for policy templates and external groups.
         entity: Entity,
     },
     /// Opens a session with any policies. Unlike [`Delegation::CreateToken`], this is administration.
     IssueToken {
         /// The names of the policies, which need not exist.
         policies: BTreeSet<Name>,
-        /// Whether it outlives the session that asks. An orphan has no entity.
+        /// Whether the new session outlives the requesting session. An orphan has no entity.
         is_orphan: bool,
         /// The session.
         token: NewToken,
-        /// When its renewals end.
+        /// When the session's renewals end.
         end: TokenEnd,
     },
     /// Asks for the optional [`Entity`] of one of the owner's sessions.

@@ -46,7 +46,7 @@ crate::wire_enum!(DeletionCommand {
 });
 
 impl DeletionCommand {
-    /// The second key that it changes.
+    /// The companion key, which the command changes together with the request's key.
     #[must_use]
     pub const fn companion(&self) -> Option<KeyId> {
         match *self {

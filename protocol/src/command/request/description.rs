@@ -7,7 +7,7 @@ use crate::format::v1::key::Purpose;
 /// A human-readable description of a command.
 #[derive(Debug, Default)]
 pub(crate) struct Description {
-    /// The key, client, node, policy or group that it names.
+    /// The key, client, node, policy or group that the command names.
     pub(crate) named: Option<Name>,
     /// Every argument that an approver must see.
     pub(crate) arguments: String,

@@ -15,17 +15,17 @@ use crate::model::suite::KeySuite;
 /// The requests that may exceed the usual size limit, under some state version.
 #[derive(Clone, Copy)]
 pub(crate) struct LargeRequests {
-    /// Their limit.
+    /// The size limit of these requests, in bytes.
     pub(crate) bytes: usize,
-    /// Whether the restore of an RSA version is one.
+    /// Whether the restore of an RSA version may be large.
     pub(crate) has_rsa: bool,
-    /// Whether an atomic change of access is one.
+    /// Whether an atomic change of access may be large.
     pub(crate) has_atomic_changes: bool,
-    /// Whether the commands of owners are.
+    /// Whether the commands of owners may be large.
     pub(crate) has_delegation: bool,
-    /// Whether storing certificates is one.
+    /// Whether a request that stores certificates may be large.
     pub(crate) has_stored_certificates: bool,
-    /// Whether changing a secret's labels is one.
+    /// Whether a change of a secret's labels may be large.
     pub(crate) has_large_labels: bool,
 }
 
@@ -71,7 +71,7 @@ impl SignedRequest {
         self.verify_as(cluster)
     }
 
-    /// Like [`SignedRequest::verify`], for any command.
+    /// Decodes and validates a request that holds any command, and verifies its signatures.
     ///
     /// # Errors
     /// [`Refusal`] with the first rule that is broken.
@@ -96,14 +96,14 @@ impl SignedRequest {
         Unverified { is_in_log: true, ..self.parse(cluster)? }.verify()
     }
 
-    /// Like [`SignedRequest::verify`] for each request, in order, but faster through batch verification. Not for use in
-    /// `apply` or for blame.
+    /// Verifies each request as [`SignedRequest::verify`] does, in order, but faster through batch verification. Not
+    /// for use in `apply` or for blame.
     #[must_use]
     pub fn verify_batch(requests: &[Self], cluster: &ClusterId) -> Vec<Result<VerifiedRequest, Refusal>> {
         Self::verify_all(requests, cluster)
     }
 
-    /// Like [`SignedRequest::verify_batch`], for any command.
+    /// Batch-verifies requests that hold any command. See [`SignedRequest::verify_batch`].
     #[must_use]
     pub fn verify_all<A: AsCommand>(
         requests: &[Self],
@@ -123,8 +123,8 @@ impl SignedRequest {
         verified.collect()
     }
 
-    /// Checks the size of the body. Only one that stores a secret, labels or certificates, restores an RSA version, or edits access,
-    /// may exceed the usual limit, up to `secret_bytes`.
+    /// Checks the size of the body. Only a request that stores a secret, labels or certificates, restores an RSA
+    /// version, edits access or comes from an owner may exceed the usual limit, up to `secret_bytes`.
     ///
     /// # Errors
     /// `too_large`.
@@ -139,7 +139,7 @@ impl SignedRequest {
         })
     }
 
-    /// Like [`SignedRequest::check_size`], for any state version.
+    /// Checks the size of the body, with the exceptions that a given state version allows.
     pub(crate) fn check_size_with(&self, large: LargeRequests) -> Result<(), Refusal> {
         let size = self.body.0.len();
         if size <= limits::REQUEST_BODY_BYTES

@@ -31,8 +31,8 @@ impl_names!(Role {
 impl Role {
     /// Every role.
     pub const ALL: [Self; 5] = [Self::Admin, Self::KeyAdmin, Self::Signer, Self::Auditor, Self::Operator];
-    /// Whether the role may change the cluster's membership. Such a role is granted on all keys. It is recorded in the
-    /// membership, because a verifier of the chain must know whose signatures count.
+    /// Whether the role is `admin` or `operator`, which makes a client a membership signer. Such a role is granted on
+    /// all keys. It is recorded in the membership, because a verifier of the chain must know whose signatures count.
     #[must_use]
     pub const fn is_steward(self) -> bool {
         matches!(self, Self::Admin | Self::Operator)

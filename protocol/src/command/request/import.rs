@@ -18,11 +18,11 @@ pub enum ImportCommand {
     Begin {
         /// The public key. Its suite becomes the key's.
         public_key: VerifyingKey,
-        /// The client's choice. It recognises an earlier import by this.
+        /// A value of the client's choice, by which it recognises an import that it began earlier.
         token: Digest,
         /// The key's deletion rules.
         rules: DeletionRules,
-        /// Whether it is excluded from backups.
+        /// Whether the key is excluded from backups.
         no_backup: bool,
         /// An [`Action::CreateKey`] without a ceremony.
         action: Action,
@@ -38,13 +38,13 @@ pub enum ImportCommand {
         /// The digest of the attachment, computed like that of a message.
         attachment: Digest,
     },
-    /// Gives up an import that waits for its shares.
+    /// Cancels an import that waits for its shares.
     Cancel(KeyVersion),
-    /// Adds a version that waits for its shares to an RSA key. It replaces the current one once it has them.
+    /// Adds a version to an RSA key. The new version replaces the current one once its shares are delivered.
     Rotate {
         /// The new version's public key.
         public_key: VerifyingKey,
-        /// As in [`ImportCommand::Begin`].
+        /// A value of the client's choice, by which it recognises an import that it began earlier.
         token: Digest,
         /// An [`Action::RotateKey`].
         action: Action,
@@ -62,7 +62,7 @@ crate::wire_enum!(ImportCommand {
 impl Area for ImportCommand {
     fn properties(&self) -> Properties {
         const ADMIN: Access = Access::Roles(&[]);
-        // Beyond that right, a read must come from the client that began the import.
+        // In addition to `show key`, a read must come from the client that began the import.
         let read = |name| {
             row(name, Path::Read, About::KeyId, Effect::Neutral, Access::Roles(&Role::ALL)).decided_as("show key")
         };

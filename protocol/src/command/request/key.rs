@@ -24,7 +24,7 @@ use crate::model::suite::KeySuite;
 pub enum KeyCommand {
     /// Creates a key.
     Create {
-        /// Any but [`KeyPurpose::Sign`].
+        /// The key's purpose: any but [`KeyPurpose::Sign`].
         purpose: KeyPurpose,
         /// An [`Action::CreateKey`].
         action: Action,
@@ -44,7 +44,7 @@ pub enum KeyCommand {
     },
     /// Creates a signing key with a suite other than Ed25519.
     CreateWithSuite {
-        /// Any but [`KeySuite::Ed25519`].
+        /// The key's suite: any but [`KeySuite::Ed25519`].
         suite: KeySuite,
         /// An [`Action::CreateKey`].
         action: Action,
@@ -52,17 +52,17 @@ pub enum KeyCommand {
     /// Creates a key of any kind that has deletion rules from the start, has a parent, is excluded from backups, or is
     /// post-quantum.
     CreateWithRules {
-        /// Its purpose.
+        /// The key's purpose.
         purpose: KeyPurpose,
-        /// Its suite, which is [`KeySuite::Ed25519`] unless it signs.
+        /// The key's suite, which is [`KeySuite::Ed25519`] unless it signs.
         suite: KeySuite,
-        /// Its deletion rules.
+        /// The key's deletion rules.
         rules: DeletionRules,
-        /// Whether it is excluded from backups, whatever the cluster settings.
+        /// Whether the key is excluded from backups, whatever the cluster settings.
         no_backup: bool,
-        /// The key that it succeeds or accompanies. Access to it is then decided on that key's name.
+        /// The key that the new key succeeds or accompanies. Access is then decided on the parent's name.
         parent: Option<KeyId>,
-        /// Whether its versions are post-quantum, whatever the cluster settings.
+        /// Whether the key's versions are post-quantum, whatever the cluster settings.
         post_quantum: bool,
         /// An [`Action::CreateKey`].
         action: Action,
@@ -84,7 +84,7 @@ crate::wire_enum!(KeyCommand {
     9 => ShowExposed,
 });
 
-/// The one operation behind the commands that create a key.
+/// The arguments of a key creation, in the form common to all commands that create a key.
 #[derive(Clone, Copy)]
 pub(crate) struct CreateKey<'a> {
     pub(crate) name: &'a Name,
@@ -111,7 +111,7 @@ pub(crate) fn check_post_quantum(purpose: KeyPurpose) -> Result<(), Refusal> {
 }
 
 impl Command {
-    /// The key that it creates. The inverse of [`KeyKind::create_command`].
+    /// The key that the command creates. The inverse of [`KeyKind::create_command`].
     pub(crate) fn creates_key(&self) -> Option<CreateKey<'_>> {
         let (kind, action) = match self {
             Self::Action(action) => (KeyKind::ED25519, action),
@@ -149,7 +149,7 @@ impl Command {
 }
 
 impl KeyCommand {
-    /// The kind of key that it creates, and the action that has the other arguments.
+    /// The kind of key that the command creates, and the action that has the other arguments.
     pub(super) fn wrapped(&self) -> Option<(KeyKind, &Action)> {
         match self {
             Self::Create { purpose, action } => Some(((*purpose).into(), action)),

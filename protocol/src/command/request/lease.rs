@@ -16,13 +16,13 @@ use crate::model::mount::{Engine, Mount};
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LeaseTerms {
-    /// The role of its mount.
+    /// The database role of the mount that the lease was issued under.
     pub role: Name,
-    /// The connection to the database that has its user.
+    /// The connection to the database that has the lease's user.
     pub connection: Name,
-    /// When it ends, unless it is renewed.
+    /// When the lease ends, unless it is renewed.
     pub expires_ms: u64,
-    /// When it ends at the latest.
+    /// When the lease ends at the latest.
     pub limit_ms: u64,
 }
 crate::wire_struct!(LeaseTerms { role, connection, expires_ms, limit_ms });
@@ -34,7 +34,7 @@ impl LeaseTerms {
         Self { role, connection, expires_ms: *expiry_ms.start(), limit_ms: *expiry_ms.end() }
     }
 
-    /// The path on which a holder needs `read secret`. No secret lies there.
+    /// The secret path on which a lease's holder needs `read secret`. No secret is stored there.
     #[must_use]
     pub fn path(mount: &Name, role: &Name) -> String {
         format!("{}creds/{role}", Engine::Database.prefix(mount.as_str()))
@@ -51,9 +51,9 @@ pub enum LeaseCommand {
         mount: Name,
         /// A new id.
         id: LeaseId,
-        /// The identity of the client or session that asked for it.
+        /// The identity of the client or session that asked for the lease.
         holder: PublicKey,
-        /// Its terms.
+        /// The lease's terms.
         terms: LeaseTerms,
     },
     /// Moves the expiry of a lease that has not ended, within its limit.
@@ -62,7 +62,7 @@ pub enum LeaseCommand {
         mount: Name,
         /// The lease.
         id: LeaseId,
-        /// The identity that asked for this, which must act for the lease's owner.
+        /// The identity that asked for the renewal, which must act for the lease's owner.
         holder: PublicKey,
         /// The new expiry, in milliseconds since 1970.
         expires_ms: u64,
@@ -73,22 +73,23 @@ pub enum LeaseCommand {
         mount: Name,
         /// The leases.
         ids: BTreeSet<LeaseId>,
-        /// The identity that asked for this, which must act for their owner; none if the requester itself does.
+        /// The identity that asked for the revocation, which must act for the leases' owner. `None` if the requester
+        /// revokes on its own authority.
         holder: Option<PublicKey>,
     },
-    /// Revokes those of the leases that have ended, so that nothing brings them back.
+    /// Permanently revokes each of these leases that has ended.
     Expire(Name, BTreeSet<LeaseId>),
-    /// Forgets those of the leases that are revoked, after their database users were dropped.
+    /// Removes each of these leases that is revoked. Sent after their database users were dropped.
     Close(Name, BTreeSet<LeaseId>),
-    /// Asks for those of the leases that exist.
+    /// Asks for leases by id. Leases that do not exist are left out.
     Show(Name, BTreeSet<LeaseId>),
     /// Asks for a page of leases.
     List {
         /// The mount.
         mount: Name,
-        /// Leases after this one.
+        /// List the leases after this id.
         after: Option<LeaseId>,
-        /// Whether to leave out those that have not ended.
+        /// Whether to list only the leases that have ended.
         only_ended: bool,
     },
 }

@@ -14,30 +14,30 @@ use crate::model::login::{LoginMethod, check_subject};
 use crate::model::tenant::Tenant;
 
 const HOUR_MS: u64 = 3_600_000;
-/// Groups with this prefix have a meaning to the cluster.
+/// The name prefix of the cluster's built-in groups.
 const OWN_GROUPS: &str = "symbolon/";
 
 /// Who may log in, and what their sessions may do.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LoginRole {
-    /// Its name.
+    /// The login role's name.
     pub name: Name,
     /// The credential that a broker must see.
     pub method: LoginMethod,
     /// The clients that may open sessions. Each can act as any subject of this role.
     pub brokers: BTreeSet<Name>,
-    /// The roles of its sessions on keys; never `admin` or `operator`.
+    /// The sessions' roles on keys; never `admin` or `operator`.
     pub grants: BTreeSet<Grant>,
-    /// Their roles for encryption, derivation and secrets.
+    /// The sessions' roles for encryption, derivation and secrets.
     pub data_grants: BTreeSet<DataGrant>,
-    /// Their groups in policies. A session never approves.
+    /// The sessions' groups in policies. A session never approves.
     pub groups: BTreeSet<Name>,
-    /// The tenant that confines them.
+    /// The tenant that confines the sessions.
     pub tenant: Option<Tenant>,
     /// How long a session lasts unless it is renewed, in milliseconds.
     pub ttl_ms: u64,
-    /// How long it lasts with renewals, in milliseconds.
+    /// How long a session lasts with renewals, in milliseconds.
     pub max_ttl_ms: u64,
 }
 crate::wire_struct!(LoginRole { name, method, brokers, grants, data_grants, groups, tenant, ttl_ms, max_ttl_ms });
@@ -59,7 +59,7 @@ impl LoginRole {
         }
     }
 
-    /// Checks its limits.
+    /// Checks the login role's limits.
     ///
     /// # Errors
     /// `invalid_argument`, naming the first one that is broken.
@@ -85,7 +85,7 @@ impl LoginRole {
         Err(Refusal::new(ErrorCode::InvalidArgument, problem))
     }
 
-    /// Its roles, each as `ROLE on PATTERN`.
+    /// The roles that the login role gives, each as `ROLE on PATTERN`.
     #[must_use]
     pub fn roles(&self) -> Vec<String> {
         let on_keys = self.grants.iter().map(|grant| format!("{} on {}", grant.role, grant.keys));
@@ -96,7 +96,7 @@ impl LoginRole {
         self.facts().join(", ")
     }
 
-    /// All that defines it, each in a few words.
+    /// Everything that defines the login role, as short phrases for descriptions and diffs.
     pub(super) fn facts(&self) -> Vec<String> {
         let mut parts = vec![format!("login role `{}` for {}", self.name, self.method.name())];
         if let Some(rule) = self.method.token_rule() {
@@ -130,7 +130,7 @@ pub enum LoginCommand {
     PutRole {
         /// The role.
         role: LoginRole,
-        /// Whether it may replace one with the same name.
+        /// Whether an existing role with the same name may be replaced.
         replace: bool,
     },
     /// Removes a role, and ends its sessions.
@@ -139,30 +139,30 @@ pub enum LoginCommand {
     SetSecretId {
         /// A role with the method `AppRole`.
         role: Name,
-        /// Who logs in with it.
+        /// The subject that logs in with the secret id.
         subject: String,
-        /// Its hash; `None` removes it.
+        /// The secret id's hash; `None` removes the secret id.
         hash: Option<Digest>,
     },
     /// Asks for a role's record, if the client is one of its brokers or may list clients.
     ShowRole(Name),
-    /// Asks for a page of those records.
+    /// Asks for a page of the login roles that the client brokers, or of all if it may list clients.
     ListRoles {
-        /// Roles after this name.
+        /// List the roles whose names sort after this one.
         after: String,
     },
     /// Registers a client without roles.
     AddBroker {
-        /// Its name.
+        /// The client's name.
         name: Name,
-        /// Its identity.
+        /// The client's identity.
         key: PublicKey,
     },
-    /// Names the subjects that a client logs in as. It cannot approve their requests.
+    /// Links a client to the subjects that it logs in as. The client cannot approve their requests.
     SetSubjects {
         /// The client.
         client: Name,
-        /// All its subjects.
+        /// All the client's subjects.
         subjects: BTreeSet<String>,
     },
     /// Asks for the subjects of a client.
@@ -192,7 +192,7 @@ impl Area for LoginCommand {
         let change = |name, effect| row(name, Path::Ordered, About::Cluster, effect, Access::Roles(&[]));
         let read = |name, access| row(name, Path::Read, About::Cluster, Effect::Neutral, access);
         match self {
-            // Whatever binds adding a client binds these too: they admit others.
+            // These admit others, so every policy on adding a client applies to them too.
             Self::PutRole { .. } => change("put login role", Effect::Withdraws).decided_as("add client"),
             Self::SetSecretId { hash: Some(_), .. } => {
                 change("add secret id", Effect::Neutral).decided_as("add client")

@@ -16,23 +16,23 @@ pub enum MountCommand {
     Put {
         /// The new record.
         mount: Mount,
-        /// The record that it replaces, which must still be the present one.
+        /// The record that is replaced, which must still be the current one. `None` for a new mount.
         before: Option<Mount>,
     },
     /// Removes the record of a mount that holds nothing in use.
     Remove(Name, Engine),
     /// Asks for a page of the mounts in the requester's tenant, or of all if it has none.
     List {
-        /// What their paths start with.
+        /// List the mounts whose paths start with this prefix.
         prefix: String,
-        /// Mounts after this path.
+        /// List the mounts whose paths sort after this one.
         after: String,
     },
 }
 crate::wire_enum!(MountCommand { 1 => Put { mount, before }, 2 => Remove(path, engine), 3 => List { prefix, after } });
 
 impl MountCommand {
-    /// The mount that it changes.
+    /// The mount that the command changes.
     pub(crate) const fn changes(&self) -> Option<(&Name, Engine)> {
         match self {
             Self::Put { mount, .. } => Some((&mount.path, mount.engine)),
@@ -41,7 +41,7 @@ impl MountCommand {
         }
     }
 
-    /// The key that it makes the authority of a mount, unless it is that already.
+    /// The key that the command makes a mount's signing authority. `None` if the authority does not change.
     pub(crate) fn new_authority(&self) -> Option<&Name> {
         let Self::Put { mount, before } = self else { return None };
         mount.authority.as_ref().filter(|_| before.as_ref().is_none_or(|before| before.authority != mount.authority))

@@ -1,4 +1,4 @@
-//! Commands about the further keys and the stored certificates of a PKI mount.
+//! Commands about the additional keys and the stored certificates of a PKI mount.
 
 use super::properties::{About, Access, Effect, Enforcers, Properties, row};
 use super::{Area, Description, Path, Role};
@@ -12,11 +12,11 @@ use crate::model::mount::{Engine, Mount};
 /// A certificate that a mount has issued. The cluster does not parse it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IssuedCertificate {
-    /// The content of its serial number.
+    /// The content octets of the certificate's serial number.
     pub serial: Bytes,
-    /// When it expires, in seconds since 1970.
+    /// When the certificate expires, in seconds since 1970.
     pub expiry_s: u64,
-    /// Its encoding.
+    /// The certificate in DER.
     pub der: Bytes,
 }
 crate::wire_struct!(IssuedCertificate { serial, expiry_s, der });
@@ -26,7 +26,7 @@ crate::wire_struct!(IssuedCertificate { serial, expiry_s, der });
 pub struct PkiCommand {
     /// The mount.
     pub mount: Name,
-    /// What it asks for.
+    /// The requested operation.
     pub operation: PkiOperation,
 }
 crate::wire_struct!(PkiCommand { mount, operation });
@@ -34,24 +34,24 @@ crate::wire_struct!(PkiCommand { mount, operation });
 /// What a [`PkiCommand`] asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PkiOperation {
-    /// Lets agents sign with a key for the mount's roles, as with its `authority`.
+    /// Lets agents sign with an additional key for the mount's roles, as with the mount's `authority`.
     AddKey(Name),
-    /// Takes that back. The key stays in the cluster.
+    /// Removes an additional key from the mount. The key stays in the cluster.
     RemoveKey(Name),
-    /// Stores certificates. A serial number that is taken keeps its certificate.
+    /// Stores certificates. A certificate whose serial number is already stored is skipped.
     Store(Vec<IssuedCertificate>),
     /// Removes one batch of the certificates that expire before a time. The mount need not exist any more.
     Forget {
         /// Seconds since 1970.
         before_s: u64,
     },
-    /// Asks for the keys that were added.
+    /// Asks for the mount's additional keys.
     ShowKeys,
     /// Asks for the certificate with a serial number, if it is stored.
     Show(Bytes),
     /// Asks for a page of serial numbers.
     List {
-        /// Those after this one.
+        /// List the serial numbers after this one.
         after: Bytes,
     },
     /// Asks how many certificates [`PkiOperation::Forget`] would remove.

@@ -33,7 +33,7 @@ crate::wire_enum!(Planned {
 });
 
 impl Planned {
-    /// Its name on the command line.
+    /// The action's name on the command line.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {
@@ -66,7 +66,8 @@ impl Planned {
         }
     }
 
-    /// Whether undeleting a key cancels it: a destruction, or the revocation that the agent schedules before one.
+    /// Whether undeleting a key cancels this action: a destruction, or the revocation that the agent schedules before
+    /// one.
     #[must_use]
     pub fn is_deletion_step(&self) -> bool {
         matches!(self, Self::Destroy { .. }) || self.reason() == Some(SCHEDULED_DELETION_REASON)

@@ -27,7 +27,7 @@ pub enum RestoreCommand {
     },
     /// Stores a piece of the encoded snapshot.
     Upload {
-        /// Its position, from 0.
+        /// The piece's position, from 0.
         number: u32,
         /// The piece.
         bytes: Bytes,
@@ -38,7 +38,7 @@ pub enum RestoreCommand {
         origin: Origin,
         /// The digest of the snapshot.
         snapshot: Digest,
-        /// The number of its pieces.
+        /// The number of uploaded pieces.
         chunks: u32,
     },
     /// Asks a node to combine, verify and store its shares. The dealings are sent as an attachment and never enter the
@@ -53,7 +53,7 @@ pub enum RestoreCommand {
     },
     /// Makes one version part of the cluster, suspended if it was active.
     Activate {
-        /// Its new sharing.
+        /// The certificate core of the version's new sharing.
         core: CertificateCore,
         /// The vote of every holder.
         ready: BTreeMap<NodeId, Ready>,
@@ -68,24 +68,26 @@ pub enum RestoreCommand {
     ConfirmKeys(BTreeSet<KeyId>),
     /// Closes the restore. Unconfirmed clients are forgotten, and unconfirmed keys stay suspended.
     Finish,
-    /// Like [`Self::Load`], for an upload that also holds what a released snapshot cannot.
+    /// Loads a snapshot as [`Self::Load`] does, from an upload that also holds a supplement: the state that the
+    /// released snapshot format cannot hold.
     LoadSupplemented {
         /// Where the snapshot was taken.
         origin: Origin,
         /// The digest of the snapshot and its supplement.
         snapshot: Digest,
-        /// The number of its pieces.
+        /// The number of uploaded pieces.
         chunks: u32,
     },
     /// Lets a new key take the name of one that the restore did not bring back.
     ReleaseName(Name),
-    /// Like [`Self::Begin`], for a restore that stays closed wherever it may lack a restriction.
+    /// Opens a strict restore, which fails closed wherever the backup may lack a restriction. Otherwise as
+    /// [`Self::Begin`].
     BeginStrict(Terms),
     /// Reads whether the restore is strict, and the steps that it has left to do.
     ShowSteps,
     /// Closes a step without doing it, or lifts a hold.
     CloseStep(RestoreStep),
-    /// Confirms one key or client although the old cluster withdrew it later. Its steps stay open.
+    /// Confirms one key or client although the old cluster withdrew it after the backup. Its restore steps stay open.
     ConfirmWithdrawn(RevertedFor),
 }
 crate::wire_enum!(RestoreCommand {

@@ -18,11 +18,11 @@ const TEXT_BYTES: usize = 1_024;
 pub enum RestoreStep {
     /// The history has no log key.
     LogKey,
-    /// An administrator or operator lacks that role.
+    /// An administrator or operator of the old cluster does not have that role in the new one.
     Steward {
         /// The client.
         name: Name,
-        /// Its identity in the old cluster.
+        /// The client's identity in the old cluster.
         key: PublicKey,
         /// The role.
         role: Role,
@@ -33,7 +33,7 @@ pub enum RestoreStep {
     Backup,
     /// The setting `backup-require` was on.
     BackupRequire,
-    /// An action was scheduled.
+    /// An action was scheduled in the old cluster, and is not restored.
     Schedule(LostSchedule),
     /// This key has versions that are pending deletion without a date.
     Deletion(Name),
@@ -59,12 +59,12 @@ pub enum RestoreStep {
     DeletionSuspended,
     /// The old cluster changed a rule or withdrew something after the state that was restored, so the restore reverts that.
     Reverted {
-        /// What it concerns.
+        /// What the change concerns.
         subject: RevertedFor,
         /// The change, in words.
         what: String,
     },
-    /// Something else that did not come back, in words.
+    /// Something else that was not restored, described in words.
     Lost(String),
     /// A change to these custodians was pending, and takes effect after its delay. The old cluster may have cancelled it.
     CustodyChange(Vec<Name>),
@@ -100,7 +100,7 @@ pub enum RevertedFor {
     Key(Name),
     /// One client, which can be left out.
     Client(Name),
-    /// Anything else. A strict restore confirms nothing until this step is closed.
+    /// Anything other than one key or client. A strict restore confirms nothing until this step is closed.
     Cluster,
 }
 crate::wire_enum!(RevertedFor { 1 => Key(name), 2 => Client(name), 3 => Cluster });
@@ -111,25 +111,25 @@ crate::wire_enum!(RevertedFor { 1 => Key(name), 2 => Client(name), 3 => Cluster 
 pub struct LostSchedule {
     /// The key.
     pub key: Name,
-    /// When it was to run, in milliseconds since 1970.
+    /// When the action was to run, in milliseconds since 1970.
     pub at_ms: u64,
     /// The action.
     pub planned: Planned,
-    /// The versions that it applies to. Backups below state version 4 do not say.
+    /// The versions that the action applies to. Backups below state version 4 do not say.
     pub version: Option<VersionSelector>,
-    /// Its number in the old cluster, likewise.
+    /// The action's number in the old cluster. Backups below state version 4 do not say.
     pub number: Option<u32>,
 }
 crate::wire_struct!(LostSchedule { key, at_ms, planned, version, number });
 
 impl LostSchedule {
-    /// Whether it takes the key out of use.
+    /// Whether the action takes the key out of use.
     #[must_use]
     pub const fn withdraws(&self) -> bool {
         !matches!(self.planned, Planned::Rotate | Planned::Refresh)
     }
 
-    /// Its versions, or those that its action applies to by default.
+    /// The versions that the action applies to: those recorded, or else the action's default.
     #[must_use]
     pub fn selector(&self) -> VersionSelector {
         self.version.unwrap_or(match self.planned {
@@ -140,19 +140,19 @@ impl LostSchedule {
 }
 
 impl RestoreStep {
-    /// Its hash, which identifies it.
+    /// The hash that identifies the step.
     #[must_use]
     pub fn digest(&self) -> Digest {
         tagged_hash("symbolon/restore-step/v1", &encode(self))
     }
 
-    /// Whether the cluster refuses something for as long as it is open, so that closing it widens access.
+    /// Whether the step is a hold: the cluster refuses something while the step is open, so closing it widens access.
     #[must_use]
     pub const fn is_hold(&self) -> bool {
         matches!(self, Self::Database(_) | Self::ApprovalsSuspended | Self::DeletionSuspended)
     }
 
-    /// Whether a strict restore confirms nothing while it is open.
+    /// Whether a strict restore confirms nothing while this step is open.
     #[must_use]
     pub const fn needs_decision(&self) -> bool {
         matches!(

@@ -35,9 +35,9 @@ pub enum SecretCommand {
     Show(SecretPath),
     /// Asks for a `SecretPage`.
     List {
-        /// Paths that start with this.
+        /// List the secrets whose paths start with this prefix.
         prefix: String,
-        /// Paths after this one.
+        /// List the secrets whose paths sort after this one.
         after: String,
     },
     /// Asks for a `SealedSecret`.
@@ -51,16 +51,16 @@ pub enum SecretCommand {
     Prepare {
         /// The secret.
         path: SecretPath,
-        /// The key to protect it; by default its present key, or the default key.
+        /// The key that is to protect the secret; by default its present key, or the default key.
         key: Option<Name>,
     },
     /// Stores the next version, and makes it current.
     Put {
         /// The id that `Prepare` returned.
         secret: SecretId,
-        /// Its value, under the request's key.
+        /// The secret's value, encrypted under the request's key.
         ciphertext: Ciphertext,
-        /// How long the version that it replaces stays readable, milliseconds. 0 also ends earlier grace periods.
+        /// How long the replaced version stays readable, milliseconds. 0 also ends earlier grace periods.
         grace_ms: u64,
         /// Whether the writer chose the key. Otherwise a node named it, and it must be the secret's present or default
         /// key.
@@ -70,9 +70,10 @@ pub enum SecretCommand {
     Rewrap {
         /// The version.
         secret: SecretId,
-        /// Its new header, under the request's key.
+        /// The version's new header, under the request's key.
         header: Header,
-        /// As for `Put`.
+        /// Whether the writer chose the key. Otherwise a node named it, and it must be the secret's present or default
+        /// key.
         chose_key: bool,
     },
     /// Makes a kept version current.
@@ -81,7 +82,7 @@ pub enum SecretCommand {
         path: SecretPath,
         /// The version.
         version: u32,
-        /// How long the version that it replaces stays readable, milliseconds.
+        /// How long the replaced version stays readable, milliseconds.
         grace_ms: u64,
     },
     /// Deletes a secret, or one version that is not current.
@@ -97,7 +98,7 @@ pub enum SecretCommand {
         path: SecretPath,
         /// The client.
         client: Name,
-        /// Until when, milliseconds since 1970.
+        /// When the access ends, milliseconds since 1970.
         until_ms: u64,
     },
     /// Revokes a [`SecretCommand::Share`] before it expires.
@@ -113,7 +114,7 @@ pub enum SecretCommand {
         path: SecretPath,
         /// The versions.
         versions: BTreeSet<u32>,
-        /// Their new availability.
+        /// The versions' new availability.
         to: Availability,
     },
     /// Changes the labels and rules at a path, which need not have a secret yet.
@@ -129,7 +130,7 @@ pub enum SecretCommand {
     ShowDetails(SecretPath),
     /// Asks for the `SealedSecret` of the current version and the `SecretDetails`, which takes the rights to both.
     FetchWithDetails(SecretPath),
-    /// [`SecretCommand::ChangeMetadata`], on a condition.
+    /// Changes labels and rules as [`SecretCommand::ChangeMetadata`] does, on the condition `exists`.
     ChangeMetadataIf {
         /// Whether the path must have a secret or metadata already, or must have neither.
         exists: bool,
@@ -145,7 +146,7 @@ pub enum SecretCommand {
     ListFolder {
         /// The folder's path with its final slash; empty for the root.
         prefix: String,
-        /// Entries after this one.
+        /// List the entries after this one.
         after: String,
     },
 }
@@ -169,7 +170,7 @@ crate::wire_enum!(SecretCommand {
 });
 
 impl SecretCommand {
-    /// The secret that it is about.
+    /// The secret that the command is about.
     #[must_use]
     pub const fn path(&self) -> Option<&SecretPath> {
         match self {
@@ -230,7 +231,7 @@ impl Area for SecretCommand {
             Self::SetAvailability { .. } => {
                 row("set availability of secret", Ordered, Secret, Withdraws, ADMIN).decided_as("delete secret")
             }
-            // It may shorten an earlier grant to the same client.
+            // Sharing counts as a withdrawal, because it may shorten an earlier grant to the same client.
             Self::Share { .. } => row("share secret", Ordered, Secret, Withdraws, ADMIN),
             Self::Unshare { .. } => row("unshare secret", Ordered, Secret, Withdraws, ADMIN),
         }

@@ -22,9 +22,9 @@ pub enum ServiceCommand {
     Poll {
         /// The session.
         session: Digest,
-        /// The entry.
+        /// The index of the entry after which changes count.
         since: u64,
-        /// The root of the history at that entry, unless the service has written nothing.
+        /// The root of the history at the entry `since`, unless the service has written nothing.
         root: Option<Digest>,
         /// The entry of the service's last report, which the node must know of.
         reported: u64,
@@ -33,7 +33,7 @@ pub enum ServiceCommand {
     Increment {
         /// The session.
         session: Digest,
-        /// The entry after which it begins; `None` for a full snapshot.
+        /// The entry after which the increment begins; `None` for a full snapshot.
         since: Option<u64>,
         /// The page number, from 0.
         page: u8,
@@ -52,7 +52,7 @@ pub enum ServiceCommand {
         /// The versions.
         versions: Vec<VersionId>,
     },
-    /// Records what the service has written, and promotes the staged versions among it.
+    /// Records what the service has written, and promotes the staged versions that are now written.
     Written {
         /// The session.
         session: Digest,
@@ -67,34 +67,36 @@ pub enum ServiceCommand {
     Promote(Name),
     /// Reads the recorded sets of dealings of some versions.
     ShowDealings(Vec<VersionId>),
-    /// Like [`Show`](super::BackupCommand::Show), with what is written.
+    /// Reads the backup status as [`BackupCommand::Show`](super::BackupCommand::Show) does, with what the service has
+    /// written.
     Show {
         /// Only this key.
         key: Option<Name>,
         /// Otherwise, a page of the keys after this name.
         after: Option<Name>,
     },
-    /// Reads which versions of the request's key have a backup. Whoever may see the key may do that, so that no policy
-    /// disables the checks that rely on it.
+    /// Reads which versions of the request's key have a backup. Whoever may see the key may ask, so that no policy
+    /// disables the checks that rely on the answer.
     ShowKey,
     /// Reads the [`AwaitedApproval`](crate::state::proposals::AwaitedApproval) of the request's key, if its backup waits for
     /// one.
     ShowApproval,
-    /// Like [`Self::Increment`], with the additions of state version 4. A backup file reads its content this way too.
+    /// Reads a page of an increment that has the additions of state version 4. A backup file's content is read this way
+    /// too.
     ExtendedIncrement {
         /// The session or backup.
         session: Digest,
-        /// The entry after which it begins; `None` for a full snapshot.
+        /// The entry after which the increment begins; `None` for a full snapshot.
         since: Option<u64>,
         /// The page number, from 0.
         page: u8,
     },
-    /// Like [`Self::ExtendedIncrement`], with what state version 5 adds.
+    /// Reads a page of an increment that has the additions of state versions 4 and 5.
     #[doc(hidden)]
     ThirdFormatIncrement {
         /// The session or backup.
         session: Digest,
-        /// The entry after which it begins; `None` for a full snapshot.
+        /// The entry after which the increment begins; `None` for a full snapshot.
         since: Option<u64>,
         /// The page number, from 0.
         page: u8,

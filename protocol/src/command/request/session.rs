@@ -19,11 +19,11 @@ const OPEN: &str = "open session";
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SessionSelector {
-    /// The one with this identity.
+    /// The session with this identity.
     One(PublicKey),
-    /// Those of a subject under a login role.
+    /// The sessions of a subject under a login role.
     Subject(Name, String),
-    /// Those of a login role.
+    /// The sessions of a login role.
     Role(Name),
 }
 crate::wire_enum!(SessionSelector { 1 => One(identity), 2 => Subject(role, subject), 3 => Role(role) });
@@ -38,16 +38,16 @@ pub enum SessionCommand {
         role: Name,
         /// The digest of the requirements that the broker checked, which must still be the role's.
         checked: Digest,
-        /// One for each login.
+        /// One new session for each login.
         sessions: Vec<NewSession>,
     },
     /// A client or session opens a session that has no more rights than itself, and ends with it.
     OpenChild {
         /// The key that signs the child's requests.
         identity: SessionKey,
-        /// How long it lasts unless it is renewed, in milliseconds.
+        /// How long the child lasts unless it is renewed, in milliseconds.
         ttl_ms: u64,
-        /// How long it lasts with renewals, in milliseconds.
+        /// How long the child lasts with renewals, in milliseconds.
         max_ttl_ms: u64,
     },
     /// A session extends its own life to this many milliseconds from now, within its limits. It is never shortened.
@@ -58,9 +58,9 @@ pub enum SessionCommand {
     Revoke(SessionSelector),
     /// Asks for a page of live sessions. A delegated one appears as its owner's own, which release 0.3.0 can decode.
     List {
-        /// Only those of this login role.
+        /// List only the sessions of this login role.
         role: Option<Name>,
-        /// Sessions after this identity.
+        /// List the sessions after this identity.
         after: Option<PublicKey>,
     },
     /// Asks who the requester is.
@@ -80,7 +80,8 @@ pub enum SessionCommand {
         /// A key's name or a secret's path, which need not exist.
         target: String,
     },
-    /// Asks for a page of all live sessions after an identity, as they are. From state version 4.
+    /// Asks for a page of all live sessions after an identity, with delegated sessions shown as such. From state
+    /// version 4.
     ListAll(Option<PublicKey>),
 }
 crate::wire_enum!(SessionCommand {

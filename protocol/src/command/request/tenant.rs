@@ -20,9 +20,9 @@ pub enum TenantCommand {
     List,
     /// Registers a client without roles, unless it exists, and confines it to a tenant.
     AddClient {
-        /// Its name.
+        /// The client's name.
         name: Name,
-        /// Its identity.
+        /// The client's identity.
         key: PublicKey,
         /// The tenant.
         tenant: Tenant,

@@ -12,7 +12,8 @@ use crate::model::event_kind::Kind;
 pub enum TimeCommand {
     /// Asks a node for a [`crate::state::clock::TimeView`].
     Show,
-    /// States the true time. That confirms jumps up to it, and sets state time back if it is ahead.
+    /// States the true time. This confirms forward jumps of state time up to it, and sets state time back if it is
+    /// ahead.
     Set {
         /// The true time, milliseconds since the Unix epoch. It must lie in the request's validity period.
         time_ms: u64,

@@ -28,20 +28,21 @@ pub enum UsageCommand {
     Trim(Anchor),
     /// Asks how often each client used a key at the asked node. The answer is a [`UsageSummary`].
     Summarise(KeyId),
-    /// Searches a stretch of the asked node's log. Any release may change its Rust type.
+    /// Searches a range of the asked node's log. Any release may change this variant's Rust type.
     #[doc(hidden)]
     Search {
         /// The number of the first record to search.
         from: u64,
-        /// Which records.
+        /// The records to include.
         filter: Box<UsageFilter>,
     },
-    /// Asks for the names behind the identities and key ids of usage records. Any release may change its Rust type.
+    /// Asks for the names behind the identities and key ids of usage records. Any release may change this variant's
+    /// Rust type.
     #[doc(hidden)]
     Identify {
-        /// Those that signed requests.
+        /// The identities that signed requests.
         identities: BTreeSet<PublicKey>,
-        /// Those that requests named.
+        /// The key ids that requests named.
         keys: BTreeSet<KeyId>,
     },
 }
@@ -64,11 +65,11 @@ impl UsageCommand {
 pub struct UsageRecords {
     /// The number of the oldest record that the node still has.
     pub oldest: u64,
-    /// The number of its newest record.
+    /// The number of the node's newest record.
     pub newest: u64,
     /// The records asked for, or as many as fit in an answer.
     pub records: Vec<UsageRecord>,
-    /// The node's signature over the last of them.
+    /// The node's signature over the last record in `records`.
     pub end: Option<Anchor>,
 }
 crate::wire_struct!(UsageRecords { oldest, newest, records, end });
@@ -81,13 +82,13 @@ impl UsageRecords {
     }
 }
 
-/// Numbers of requests.
+/// The numbers of granted and refused requests.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct UseCounts {
-    /// Those to which a node contributed. Each is counted by as many nodes as the key's threshold.
+    /// The requests to which a node contributed. Each is counted by as many nodes as the key's threshold.
     pub granted: u64,
-    /// Those that a node refused as their coordinator.
+    /// The requests that a node refused as their coordinator.
     pub refused: u64,
 }
 crate::wire_struct!(UseCounts { granted, refused });
@@ -103,11 +104,11 @@ impl std::ops::AddAssign for UseCounts {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ClientUses {
-    /// In the current hour and the 23 before it.
+    /// The uses in the current hour and the 23 before it.
     pub day: UseCounts,
-    /// In all of [`UsageSummary::DAYS`].
+    /// The uses in the last [`UsageSummary::DAYS`] days.
     pub month: UseCounts,
-    /// The time of its last request, in milliseconds since 1970.
+    /// The time of the client's last request, in milliseconds since 1970.
     pub last_ms: u64,
 }
 crate::wire_struct!(ClientUses { day, month, last_ms });
@@ -128,7 +129,7 @@ pub struct UsageSummary {
 crate::wire_struct!(UsageSummary { since_ms, hours, clients, is_truncated });
 
 impl UsageSummary {
-    /// The days that it covers, today included.
+    /// The days that the summary covers, today included.
     pub const DAYS: u64 = 30;
     /// The most clients that one node lists.
     pub const CLIENTS: usize = 1_000;

@@ -20,16 +20,16 @@ use crate::state::handler::{Executed, Execution, Handler, Query};
 use crate::state::records::ClientRecord;
 use crate::state::{Stop, configuration, refuse};
 
-/// An uploaded piece. It stays encoded, so that making room does not decode every edit.
+/// An uploaded piece of an atomic change. The piece stays encoded, so that eviction need not decode every edit.
 struct PieceRecord {
-    /// When it was last uploaded, in state time.
+    /// When the piece was last uploaded, in state time.
     uploaded_ms: u64,
     uploaded_by: Name,
     piece: Bytes,
 }
 crate::wire_struct!(PieceRecord { uploaded_ms, uploaded_by, piece });
 
-/// The tenants, clients, login roles and policies.
+/// Reads the tenants, clients, login roles and policies from the tables.
 pub(crate) fn access_state(tables: &impl Tables) -> Result<AccessState, StoreFault> {
     let mut state = AccessState { tenants: tenants::all(tables)?.into_keys().collect(), ..AccessState::default() };
     for row in rows(tables, schema::CLIENTS) {
@@ -48,7 +48,8 @@ pub(crate) fn access_state(tables: &impl Tables) -> Result<AccessState, StoreFau
     Ok(state)
 }
 
-/// The commands whose rights an upload or a change needs. `None` for any other command.
+/// The ordinary commands that an upload or an atomic change consists of. The requester needs the right to each. `None`
+/// for any other command.
 pub(super) fn parts_of(tables: &impl Tables, command: &Command) -> Result<Option<Vec<Command>>, Stop> {
     Ok(match command {
         Command::Config(ConfigCommand::Upload(piece)) => Some(Edit::commands(&piece.edits)),
@@ -73,7 +74,7 @@ fn edits_of(tables: &impl Tables, change: &AtomicChange) -> Result<Vec<Edit>, St
     Ok(pieces.flat_map(|piece| piece.edits).collect())
 }
 
-/// Stores a piece, after removing the old ones that no waiting proposal needs.
+/// Stores an uploaded piece, after evicting the expired pieces that no pending proposal needs.
 fn upload(tables: &mut Transaction<'_>, cx: &Execution<'_>, piece: &Piece) -> Result<Change, Stop> {
     let time_ms = cx.cluster.time_ms;
     let mut needed = BTreeSet::new();
@@ -104,6 +105,7 @@ fn upload(tables: &mut Transaction<'_>, cx: &Execution<'_>, piece: &Piece) -> Re
     Ok(Change::AccessPiece)
 }
 
+/// Applies an atomic change, if the access state is still the one that it was planned against.
 fn apply(tables: &mut Transaction<'_>, cx: &Execution<'_>, change: &AtomicChange) -> Result<Change, Stop> {
     if seats::is_requested(tables, cx.body())? {
         return refuse(ErrorCode::InvalidArgument, "a change of access moves no seat in the membership");
@@ -117,7 +119,7 @@ fn apply(tables: &mut Transaction<'_>, cx: &Execution<'_>, change: &AtomicChange
             "clients, groups, policies, tenants or login roles have changed since this was planned: plan again";
         return refuse(ErrorCode::WrongState, message);
     }
-    // Rights were checked, and approvers have read, what the edits claim: so that must be the true and whole difference.
+    // Authorisation and approvals were based on what the edits claim, so they must be the true and complete difference.
     let edits = edits_of(tables, change)?;
     let after = before.after(&edits);
     if before.edits_to(&after) != edits {
@@ -167,7 +169,8 @@ fn proposed_pieces(tables: &impl Tables, cx: &Query<'_>, proposal: &Digest) -> R
     }
 }
 
-/// What this part withdraws, for a restore that cannot follow the whole change.
+/// The withdrawal contained in one command of an atomic change, if any. A restore that lacks some pieces of the change
+/// replays only these.
 fn withdrawal(part: Command) -> Option<Command> {
     match part {
         // The old identity has ended, and the new one may be bound by an edit that is missing.

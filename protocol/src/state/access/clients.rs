@@ -23,7 +23,7 @@ use crate::state::records::{ClientRecord, ClusterRecord};
 use crate::state::rules::Rules;
 use crate::state::{Stop, refuse, secrets};
 
-/// The client with this name and identity, registered without grants if it is new.
+/// Returns the client with this name and identity, and first registers it without grants if it is new.
 pub(crate) fn register(
     tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
@@ -84,7 +84,7 @@ pub(crate) fn remove(tables: &mut Transaction<'_>, cx: &Execution<'_>, name: &Na
     }
     let client = named(tables, name)?;
     if Rules::in_force(tables)?.remembers_removed_clients {
-        // They would come back to life if its identity were registered again.
+        // The client's proposals would become valid again if its identity were registered again.
         proposals::expire_of_client(tables, cx.cluster.time_ms, &client)?;
         for key in identities::former_keys(tables, name)?.into_iter().chain([client.key]) {
             removals::remember(tables, cx, &client, key);
@@ -144,6 +144,7 @@ pub(crate) fn remove_credential(tables: &mut Transaction<'_>, name: &Name, key: 
     Ok(Change::Client { name: name.clone() })
 }
 
+/// The client with this name, or the refusal `not_found`.
 pub(crate) fn named(tables: &impl Tables, name: &Name) -> Result<ClientRecord, Stop> {
     match read(tables, &schema::client(name))? {
         Some(client) => Ok(client),
@@ -151,6 +152,7 @@ pub(crate) fn named(tables: &impl Tables, name: &Name) -> Result<ClientRecord, S
     }
 }
 
+/// Removes grants that a client has. Refuses `admin` and `operator`, which are part of the signed membership.
 fn remove_grants(
     tables: &mut Transaction<'_>,
     name: &Name,
@@ -244,7 +246,7 @@ impl Handler for ClientCommand {
                 statuses::follow_suspension(updater, cx, name);
                 format!("client `{name}` was suspended")
             }
-            // It gives rights back, so the client stays suspended.
+            // Resuming gives rights back, and a restore replays only withdrawals: the client stays suspended.
             Self::Resume(_) => return,
             Self::ListUsers(_)
             | Self::ShowOverlap(_)

@@ -64,7 +64,7 @@ impl Consents {
         self.check_use(time_ms, &signing_digest(body), needed)
     }
 
-    /// Like [`Self::check`], for the use with this digest.
+    /// Checks that a consent for the use with digest `wanted` covers the `needed` approvals and is valid at `time_ms`.
     pub(crate) fn check_use(&self, time_ms: u64, wanted: &Digest, needed: &BTreeSet<Approval>) -> Result<(), Refusal> {
         let consent = self.0.get(wanted).filter(|consent| time_ms < consent.until_ms);
         if needed.iter().all(|approval| consent.is_some_and(|consent| consent.covers(approval))) {
@@ -76,7 +76,8 @@ impl Consents {
     }
 }
 
-/// What a consent for a signing request binds: the payload type, context and messages, and the version if it is named.
+/// The digest that a consent for a signing request binds: the payload type, context and messages, and the version if
+/// the request names one.
 fn signing_digest<A>(body: &RequestBody<A>) -> Digest {
     let content = joined!(body.payload_type, body.context, body.messages);
     match body.version {
@@ -127,6 +128,7 @@ impl Handler for EvaluateCommand {
     }
 }
 
+/// Stores a consent for the use with digest `wanted`. Refuses if a group has too few clients to give its approval.
 fn grant(
     tables: &mut Transaction<'_>,
     cx: &Execution<'_>,
@@ -146,7 +148,7 @@ fn grant(
     Ok(Change::UseAllowed { key: core.key, until_ms })
 }
 
-/// The refusal for an approval that its group has too few clients to give.
+/// The refusal for a required approval whose group has too few clients.
 fn too_few_approvers(key: &str, approval: &Approval) -> Refusal {
     let group = &approval.group;
     let message = format!(

@@ -20,7 +20,7 @@ use crate::state::rules::Rules;
 use crate::state::secrets::SecretRecord;
 use crate::state::{Stop, refuse};
 
-/// Clients on one page.
+/// The number of clients on one page.
 const PAGE: usize = 200;
 
 /// The keys that a request about a secret involves.
@@ -30,18 +30,18 @@ pub(crate) struct SecretKeys<'a> {
     pub(crate) requested: &'a Name,
     /// The key that protects the secret now, or the default key for a new secret.
     pub(crate) current: &'a Name,
-    /// The default key for its path.
+    /// The default key for the secret's path.
     pub(crate) default: &'a Name,
 }
 
 impl<'a> SecretKeys<'a> {
-    /// For a request that does not move the secret to another key.
+    /// The keys for a request that does not move the secret to another key.
     pub(crate) const fn unchanged(key: &'a Name) -> Self {
         Self { requested: key, current: key, default: key }
     }
 }
 
-/// The grants of one client.
+/// One client's grants for encryption, derivation and secrets.
 pub(crate) struct DataGrants {
     client: PublicKey,
     grants: BTreeSet<DataGrant>,
@@ -49,7 +49,7 @@ pub(crate) struct DataGrants {
 
 impl DataGrants {
     pub(crate) fn new(client: PublicKey, mut grants: BTreeSet<DataGrant>) -> Self {
-        // It is no role on a key, so policies never see it.
+        // `delegator` is not a role on a key, so policies never see it.
         grants.retain(|grant| grant.role != DataRole::Delegator);
         Self { client, grants }
     }
@@ -152,7 +152,7 @@ impl Handler for GrantCommand {
     }
 }
 
-/// Removes a client's grants. It writes nothing for a client without any, as in state version 1.
+/// Removes a client's data grants. Writes nothing for a client without any, so that state version 1 replays unchanged.
 pub(crate) fn forget(tables: &mut Transaction<'_>, client: &Name) -> Result<(), StoreFault> {
     if tables.get(&schema::data_grants(client))?.is_some() {
         tables.remove(schema::data_grants(client));
@@ -163,7 +163,7 @@ pub(crate) fn forget(tables: &mut Transaction<'_>, client: &Name) -> Result<(), 
 /// Clients that have grants, by name. An empty page is the last.
 pub type GrantPage = Vec<(Name, BTreeSet<DataGrant>)>;
 
-/// The clients after a name.
+/// A page of the clients that have data grants, starting after the name `after`.
 ///
 /// # Errors
 /// [`StoreFault`] when the tables cannot be read.

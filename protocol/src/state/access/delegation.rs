@@ -1,7 +1,7 @@
 //! Owners: clients that subdivide their own rights (`docs/spec/delegation.md`).
 //!
-//! The cluster keeps an owner's [`records`] and opens its delegated sessions, the [`tokens`]. Holders decide such a session
-//! as its owner, and agents narrow it by its ACL policies.
+//! The cluster keeps an owner's [`records`] and opens its delegated sessions, the [`tokens`]. Holders authorise such a
+//! session as its owner, and agents narrow its rights by its ACL policies.
 
 mod accessors;
 mod groups;
@@ -36,9 +36,11 @@ use crate::state::{Stop, refuse};
 /// A client with the role `delegator`.
 #[derive(Clone, Copy)]
 struct OwnerRecord {
-    /// The entry that gave it the role, its identity or its tenant. Delegated sessions from before have ended.
+    /// The index of the entry that last gave the owner its role, identity or tenant. Delegated sessions opened before
+    /// that entry have ended.
     since_index: u64,
-    /// The last entry that changed one of its policies or groups, or its consent to administration by policy.
+    /// The index of the last entry that changed one of the owner's policies or groups, or its consent to administration
+    /// by policy.
     revision: u64,
 }
 crate::wire_struct!(OwnerRecord { since_index, revision });
@@ -49,7 +51,7 @@ crate::wire_struct!(OwnerRecord { since_index, revision });
 pub struct Shown {
     /// Changes whenever one of the owner's policies or groups does, or its consent to administration by policy.
     pub revision: u64,
-    /// The records.
+    /// The requested records that exist.
     pub records: Vec<Stored>,
 }
 crate::wire_struct!(Shown { revision, records });
@@ -75,7 +77,7 @@ pub(super) fn appoint(tables: &mut Transaction<'_>, index: u64, name: &Name) -> 
     check_client(tables, name)
 }
 
-/// Removes an owner's records, and ends its delegated sessions. It writes nothing for any other client.
+/// Removes an owner's records, and ends its delegated sessions. Writes nothing for a client that is not an owner.
 pub(super) fn forget(tables: &mut Transaction<'_>, name: &Name) -> Result<(), StoreFault> {
     if owner_record(tables, name)?.is_none() {
         return Ok(());
@@ -92,7 +94,7 @@ pub(super) fn end_sessions(tables: &mut Transaction<'_>, index: u64, name: &Name
     Ok(())
 }
 
-/// Checks that a client is not both an owner and a steward. An owner's identity sits in an agent.
+/// Checks that an owner is not also an administrator or operator, because an owner's identity is held by an agent.
 pub(super) fn check_client(tables: &impl Tables, name: &Name) -> Result<(), Stop> {
     if owner_record(tables, name)?.is_some() && clients::named(tables, name)?.is_steward() {
         let message = format!("client `{name}` cannot be both a delegator and an administrator or operator");
@@ -101,13 +103,14 @@ pub(super) fn check_client(tables: &impl Tables, name: &Name) -> Result<(), Stop
     Ok(())
 }
 
-/// Refuses an owner's former identity, which could otherwise leave something behind that outlives its overlap.
+/// Refuses a request signed by an owner's former identity, which could otherwise create something that outlives that
+/// identity's overlap.
 pub(super) fn check_current(tables: &impl Tables, client: &ClientRecord, signer: &PublicKey) -> Result<(), Stop> {
     owner_record(tables, &client.name)?.map_or(Ok(()), |_| identities::check_current(tables, client, signer))
 }
 
-/// Ends the delegated sessions of a client that joins or leaves a tenant, where their paths would mean other things.
-/// It cannot take auth mounts along, whose paths are unique in the tenant that it had.
+/// Ends the delegated sessions of a client that joins or leaves a tenant, because their paths would change meaning.
+/// Refuses if the client has auth mounts, whose paths are unique only within its former tenant.
 pub(super) fn change_tenant(tables: &mut Transaction<'_>, index: u64, name: &Name) -> Result<(), Stop> {
     match records::page(tables, name, &Collection::Mounts, None)?.first() {
         Some(Stored { record, .. }) => {
@@ -118,7 +121,7 @@ pub(super) fn change_tenant(tables: &mut Transaction<'_>, index: u64, name: &Nam
     }
 }
 
-/// Whether a requester is a client, or a child session that has all of that client's rights.
+/// Whether a requester is the client `name`, or a child session that has all of that client's rights.
 fn is_client(tables: &impl Tables, requester: &ClientRecord, name: &Name) -> Result<bool, StoreFault> {
     Ok(match principals::record(tables, &requester.key)?.map(|principal| principal.owner) {
         None => requester.name == *name,
@@ -134,11 +137,12 @@ fn is_delegate(tables: &impl Tables, requester: &ClientRecord, owner: &Name) -> 
     Ok(principals::delegate(tables, &requester.key)?.is_some_and(|delegate| delegate.owner == *owner))
 }
 
-/// Whether a requester is a delegated session whose owner lets policies grant administration. Agents decide those policies.
+/// Whether a requester is a delegated session whose owner lets ACL policies grant administration. Agents, not the
+/// cluster, evaluate those policies.
 fn may_administer(tables: &impl Tables, requester: &ClientRecord, owner: &Name) -> Result<bool, StoreFault> {
     Ok(is_delegate(tables, requester, owner)?
         && records::get(tables, owner, &RecordId::Administration)?.is_some()
-        // What it wrote would outlive the overlap.
+        // Records written by such a session would outlive the former identity's overlap.
         && !lineage::of(tables, &requester.key)?.is_from_former_identity)
 }
 
@@ -151,7 +155,7 @@ fn is_entitled(
 ) -> Result<bool, StoreFault> {
     let is_owner = is_client(tables, requester, owner)?;
     Ok(match operation {
-        // Not even a child session, which ends while the consent stays.
+        // A child session may not give this consent, which would outlive the session.
         Delegation::Put { record: Record::Administration(_), .. } => is_owner && requester.key == *signer,
         Delegation::Remove(RecordId::Administration) | Delegation::LogIn { .. } | Delegation::LogInAs { .. } => {
             is_owner
@@ -180,7 +184,7 @@ pub(super) fn approvals(
     match operation {
         Delegation::Put { .. } | Delegation::Remove(_) => {
             check_current(tables, requester, &body.client)?;
-            // They stay within the owner's own rights, and so within its tenant.
+            // An owner's records stay within its own rights, and so within its tenant.
             Ok(find_case(tables, requester, body, verb, 0)?.unconfined().judge_forbids(circumstances)?)
         }
         Delegation::LogIn { .. }
@@ -194,19 +198,20 @@ pub(super) fn approvals(
     }
 }
 
-/// Makes agents read an owner's policies and groups again.
+/// Advances an owner's revision, which makes agents reload its policies and groups.
 fn next_revision(tables: &mut Transaction<'_>, cx: &Execution<'_>, owner: &Name) -> Result<(), Stop> {
     let record = existing_owner(tables, owner)?;
     tables.put(schema::owner(owner), &OwnerRecord { revision: cx.index, ..record });
     Ok(())
 }
 
-/// Whether a delegate has logged in where a group has its members.
+/// Whether a delegate logged in at the auth mount from which an external group takes its members.
 fn may_be_member(delegate: &Delegate, group: &ExternalGroup) -> bool {
     delegate.login.as_ref().is_some_and(|login| group.mount() == Some(&login.mount))
 }
 
-/// Ends what was proposed under a policy's former text.
+/// Handles a changed ACL policy: advances the revision, and expires the proposals of the sessions that may have the
+/// policy.
 fn policy_changed(tables: &mut Transaction<'_>, cx: &Execution<'_>, owner: &Name, policy: &Name) -> Result<(), Stop> {
     next_revision(tables, cx, owner)?;
     let mut groups = groups::all(tables, owner)?;
@@ -217,7 +222,8 @@ fn policy_changed(tables: &mut Transaction<'_>, cx: &Execution<'_>, owner: &Name
     })?)
 }
 
-/// Ends what the possible members of a group have proposed. It does nothing for any other record.
+/// Handles a changed external group: advances the revision, and expires the proposals of its possible members. Does
+/// nothing for any other record.
 fn group_changed(tables: &mut Transaction<'_>, cx: &Execution<'_>, owner: &Name, record: &Record) -> Result<(), Stop> {
     let Record::Group(group) = record else { return Ok(()) };
     next_revision(tables, cx, owner)?;
@@ -240,7 +246,7 @@ fn put(tables: &mut Transaction<'_>, cx: &Execution<'_>, owner: &Name, record: &
             before.map_or(Ok(()), |before| group_changed(tables, cx, owner, &before.record))?;
             group_changed(tables, cx, owner, record)
         }
-        // Otherwise a policy that it does not name could gain.
+        // The consent covers one revision. Otherwise a policy that the owner has not seen could gain administration.
         Record::Administration(consent) if consent.revision != existing_owner(tables, owner)?.revision => {
             refuse(ErrorCode::WrongState, "a policy was changed meanwhile")
         }

@@ -61,19 +61,19 @@ impl Request {
         Ok(Self { verified, operation, reply_key, items })
     }
 
-    /// The operation.
+    /// The requested operation.
     #[must_use]
     pub const fn operation(&self) -> &Operation {
         &self.operation
     }
 
-    /// The items.
+    /// The items to evaluate.
     #[must_use]
     pub fn items(&self) -> &[Item] {
         &self.items
     }
 
-    /// The digest of its body.
+    /// The digest of the request body.
     #[must_use]
     pub fn digest(&self) -> Digest {
         self.verified.digest()
@@ -83,8 +83,8 @@ impl Request {
         &self.reply_key
     }
 
-    /// Loads the request's authorisation context. For a secret it depends on the time; otherwise it is valid until the
-    /// tables change.
+    /// Loads the request's authorisation context. For a secret the context depends on the time; otherwise it is valid
+    /// until the tables change.
     pub(crate) fn look_up(&self, tables: &impl Tables, time_ms: u64) -> Result<Result<Standing, Refusal>, StoreFault> {
         let body = self.verified.body();
         let Some(Requester { client, term }) = sessions::requester(tables, &body.client, time_ms)? else {
@@ -118,7 +118,7 @@ pub struct Standing {
 }
 
 impl Standing {
-    /// Loads the context for a request to run an operation, or to have it approved.
+    /// Loads the authorisation context for a request to run an operation, or to have it approved.
     pub(crate) fn of(
         tables: &impl Tables,
         client: &ClientRecord,
@@ -199,7 +199,7 @@ impl Standing {
         self.key.policy.max_staleness_ms.into()
     }
 
-    /// Whose rate limits the uses count against, if the requester is a session.
+    /// The client or principal whose rate limits the uses count against, if the requester is a session.
     #[must_use]
     pub fn payer(&self) -> Option<PublicKey> {
         self.term.map(|term| term.payer)
@@ -289,7 +289,7 @@ impl Standing {
         Err(Refusal::new(ErrorCode::WrongState, message))
     }
 
-    /// What a consent for a use binds: the operation, the version, the attributes and, if they are known in
+    /// The digest that a consent for a use binds: the operation, the version, the attributes and, if they are known in
     /// advance, the items.
     fn consent_digest(&self, body: &RequestBody<Command>, operation: &Operation) -> Digest {
         let operation = if *operation == Operation::MacKey { &Operation::Mac } else { operation };
@@ -329,8 +329,8 @@ pub(crate) fn approvals_of(
     Ok(context.approvals(command.operation(), circumstances)?)
 }
 
-/// A time lock opens only once both clocks have passed it, so that neither a leader nor one wrong clock can open it
-/// early.
+/// Checks that both the local clock and state time have passed every item's time lock, so that neither a leader nor one
+/// wrong clock can open it early.
 fn check_time_locks(items: &[Item], clocks: Clocks) -> Result<(), Refusal> {
     let locks = items
         .iter()

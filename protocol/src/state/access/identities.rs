@@ -1,7 +1,7 @@
 //! A client's former identities (`docs/spec/state.md`).
 //!
-//! One stays valid for an overlap. After that it signs nothing, but still names the client in the schedules, proposals
-//! and records that it made.
+//! A former identity stays valid for a set time, its *overlap*. After that it signs nothing, but still identifies the
+//! client in the schedules, proposals and records that it made.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,17 +17,18 @@ use crate::state::handler::Execution;
 use crate::state::records::{self, ClientRecord};
 use crate::state::{Stop, refuse, secrets};
 
-/// The former identities that are remembered for one client.
+/// The maximum number of former identities that are kept for one client.
 const KEPT: usize = 64;
 
+/// A former identity of a client.
 struct Former {
     key: PublicKey,
-    /// The end of its overlap, in state time; none if it has ended whatever the time.
+    /// The end of the overlap, in state time. `None` if the overlap has ended, whatever the time.
     until_ms: Option<u64>,
 }
 crate::wire_struct!(Former { key, until_ms });
 
-/// Oldest first.
+/// A client's former identities, oldest first.
 fn former(tables: &impl Tables, client: &Name) -> Result<Vec<Former>, StoreFault> {
     Ok(read(tables, &schema::former_identities(client))?.unwrap_or_default())
 }
@@ -36,7 +37,7 @@ pub(super) fn former_keys(tables: &impl Tables, client: &Name) -> Result<Vec<Pub
     Ok(former(tables, client)?.into_iter().map(|former| former.key).collect())
 }
 
-/// The end of an identity's overlap, if it is a former one of this client and has an overlap.
+/// The end of the overlap of `key`, if that is a former identity of this client and has an overlap.
 pub(super) fn overlap_end(tables: &impl Tables, client: &Name, key: &PublicKey) -> Result<Option<u64>, StoreFault> {
     Ok(former(tables, client)?.into_iter().find(|former| former.key == *key).and_then(|former| former.until_ms))
 }
@@ -51,7 +52,7 @@ pub(crate) fn current(tables: &impl Tables, key: &PublicKey) -> Result<PublicKey
     Ok(records::client_of(tables, key)?.map_or(*key, |client| client.key))
 }
 
-/// The clients that have or had some identities.
+/// The names of the clients that have or had these identities.
 pub(super) fn identify(
     tables: &impl Tables,
     keys: &BTreeSet<PublicKey>,
@@ -63,7 +64,7 @@ pub(super) fn identify(
     Ok(names)
 }
 
-/// Refuses a request that a former identity signed, where records must name the client's current one.
+/// Refuses a request signed by a former identity. For commands whose records must name the client's current identity.
 pub(crate) fn check_current(tables: &impl Tables, client: &ClientRecord, signer: &PublicKey) -> Result<(), Stop> {
     if former(tables, &client.name)?.iter().all(|former| former.key != *signer) {
         return Ok(());
@@ -74,7 +75,8 @@ pub(crate) fn check_current(tables: &impl Tables, client: &ClientRecord, signer:
     )
 }
 
-/// Gives a client an identity, and limits the overlap of all others. The sessions that it opened, brokered or delegated end.
+/// Makes `key` a client's identity, and limits the overlap of all its earlier identities to `overlap_ms`. Ends the
+/// sessions that the client opened, brokered or delegated.
 pub(super) fn set(
     tables: &mut Transaction<'_>,
     cx: &Execution<'_>,
@@ -117,6 +119,7 @@ pub(super) fn set(
     Ok(())
 }
 
+/// Checks that a new identity is not in use by a client, session or node, nor a second factor of this client.
 fn check_unused(tables: &impl Tables, client: &ClientRecord, key: &PublicKey) -> Result<(), Stop> {
     for row in [schema::client_name, schema::session, schema::principal, schema::ended_session] {
         if tables.get(&row(key))?.is_some() {
@@ -134,7 +137,7 @@ fn check_unused(tables: &impl Tables, client: &ClientRecord, key: &PublicKey) ->
     Ok(())
 }
 
-/// Forgets the former identities of a client that is removed. It writes nothing if there are none.
+/// Forgets the former identities of a client that is removed. Writes nothing if there are none.
 pub(super) fn forget(tables: &mut Transaction<'_>, client: &Name) -> Result<(), StoreFault> {
     for former in former(tables, client)? {
         tables.remove(schema::client_name(&former.key));

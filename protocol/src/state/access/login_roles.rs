@@ -19,33 +19,35 @@ use crate::state::records::ClientRecord;
 use crate::state::rules::Rules;
 use crate::state::{Stop, refuse};
 
-/// Roles on one page.
+/// The number of login roles on one page.
 const PAGE: usize = 8;
 
-/// A login role.
+/// A login role as the cluster stores it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LoginRoleRecord {
     /// What the administrator defined.
     pub role: LoginRole,
-    /// The hashes of its secret ids, by subject.
+    /// The hashes of the role's secret ids, by subject.
     pub secret_ids: BTreeMap<String, Digest>,
-    /// The entry since which its subjects mean the same people and programs. It distinguishes roles with one name.
+    /// The index of the entry since which the role's subjects have meant the same people and programs. It distinguishes
+    /// roles that had the same name.
     pub(crate) created_index: u64,
-    /// The identities of its brokers, each with the entry after which its sessions are valid.
+    /// The identities of the role's brokers, each with the index of the entry after which the sessions that it opened
+    /// are valid.
     pub(crate) valid_after: BTreeMap<PublicKey, u64>,
 }
 crate::wire_struct!(LoginRoleRecord { role, secret_ids, created_index, valid_after });
 
 impl LoginRoleRecord {
-    /// The digest of all that a broker checks. A session is opened only under the digest in force, so a broker that
-    /// was told other requirements admits nobody.
+    /// The digest of everything that a broker checks at a login. A session is opened only under the current digest, so
+    /// a broker that was given false requirements admits nobody.
     #[must_use]
     pub fn requirements(&self) -> Digest {
         tagged_hash("symbolon/login-requirements/v1", &joined!(self.role.method, self.secret_ids))
     }
 
-    /// Ends every session that was opened up to an entry.
+    /// Ends every session of this role that was opened up to the entry `index`.
     pub(crate) fn end_sessions(&mut self, index: u64) {
         self.valid_after.values_mut().for_each(|after| *after = index);
     }
@@ -99,7 +101,8 @@ pub(crate) fn store(tables: &mut Transaction<'_>, record: &LoginRoleRecord) -> R
     Ok(())
 }
 
-/// Removes a client's subjects, and the client from every role that it brokers. It writes nothing if there are none.
+/// Removes a client's subjects, and removes the client from every role that it brokers. Writes nothing if there are
+/// none.
 pub(crate) fn forget(tables: &mut Transaction<'_>, client: &ClientRecord) -> Result<(), StoreFault> {
     if !subjects(tables, &client.name)?.is_empty() {
         tables.remove(schema::subjects(&client.name));
@@ -113,7 +116,8 @@ pub(crate) fn forget(tables: &mut Transaction<'_>, client: &ClientRecord) -> Res
     Ok(())
 }
 
-/// Gives a broker's roles to its next identity, and ends the sessions that it has opened up to an entry.
+/// Moves a broker's roles from the identity `from` to `to`, and ends the sessions that it opened up to the entry
+/// `index`.
 pub(super) fn move_broker(
     tables: &mut Transaction<'_>,
     index: u64,
@@ -166,7 +170,8 @@ fn put(tables: &mut Transaction<'_>, index: u64, role: &LoginRole) -> Result<(),
     store(tables, &LoginRoleRecord { role: role.clone(), secret_ids, created_index, valid_after })
 }
 
-/// The key of a client that is to be a role's broker. One in another tenant could open no session.
+/// The identity of a client that is to become a role's broker. Refuses a client confined to another tenant, which could
+/// open no session.
 fn checked_broker(tables: &impl Tables, name: &Name, role: &LoginRole) -> Result<PublicKey, Stop> {
     let client = clients::named(tables, name)?;
     if Rules::in_force(tables)?.checks_broker_tenant
@@ -216,7 +221,7 @@ fn set_secret_id(
     store(tables, &record)
 }
 
-/// The roles after a name that the requester brokers, or all if it may list clients.
+/// A page of the login roles that the requester brokers, or of all roles if it may list clients.
 fn page(tables: &impl Tables, cx: &Query<'_>, after: &str) -> Result<Vec<LoginRoleRecord>, StoreFault> {
     let sees_all = cx.viewer(tables)?.lists_clients()?;
     let start = [schema::LOGIN_ROLES, after.as_bytes()].concat();

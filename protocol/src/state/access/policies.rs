@@ -20,16 +20,16 @@ use crate::state::records::{ClientRecord, ClusterRecord, name_behind};
 use crate::state::rules::Rules;
 use crate::state::{Stop, refuse};
 
-/// A policy.
+/// A stored Cedar policy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PolicyRecord {
-    /// Its name.
+    /// The policy's name.
     pub name: Name,
-    /// Its statements, as they were written.
+    /// The policy's statements, as they were written.
     pub text: String,
-    /// The pseudonym of the client that stored it. [`shown`] replaces this with the client's name.
+    /// The pseudonym of the client that stored the policy. [`shown`] replaces it with the client's name.
     pub put_by: Name,
-    /// When it was stored, in state time.
+    /// When the policy was stored, in state time.
     pub put_ms: u64,
 }
 crate::wire_struct!(PolicyRecord { name, text, put_by, put_ms });
@@ -43,7 +43,7 @@ pub fn all(tables: &impl Tables) -> Result<Vec<PolicyRecord>, StoreFault> {
     Ok(rows.iter().map(|(_, row)| decode(row)).collect::<Result<_, _>>()?)
 }
 
-/// Like [`all`], with pseudonyms resolved to client names.
+/// All policies, with each author's pseudonym resolved to a client name.
 ///
 /// # Errors
 /// [`StoreFault`] when they cannot be read.
@@ -71,7 +71,7 @@ pub fn group_page(tables: &impl Tables, after: &str, limit: usize) -> Result<Gro
     Ok((list, next))
 }
 
-/// Writes a policy that parses and fits the schema.
+/// Stores a policy, if it parses and fits the schema.
 pub(crate) fn put(
     tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
@@ -192,7 +192,7 @@ pub(crate) fn check_lockout(tables: &Transaction<'_>, cluster: &ClusterRecord) -
     check_administrators(tables, cluster)
 }
 
-/// [`check_lockout`] after a command, unless that is a part of an atomic change, which is checked once as a whole.
+/// Runs [`check_lockout`] after a command. Skips the parts of an atomic change, which is checked once as a whole.
 pub(crate) fn check_lockout_after(tables: &Transaction<'_>, cx: &Execution<'_>) -> Result<(), Stop> {
     if matches!(cx.body().action, Command::Config(_)) { Ok(()) } else { check_lockout(tables, cx.cluster) }
 }
@@ -232,8 +232,8 @@ fn is_always_attainable(tables: &impl Tables, client: &ClientRecord, case: &Case
     }
 }
 
-/// Whether each group has enough clients to approve a request, or without one a change to the cluster. The requester
-/// counts only where the rule allows it.
+/// Whether each group has enough clients to give `approvals` for the request `body`, or for a change to the cluster if
+/// `body` is `None`. The requester counts only where the rule allows it.
 pub(crate) fn can_be_approved(
     tables: &impl Tables,
     requester: &Name,

@@ -1,4 +1,5 @@
-//! Whom sessions act for. Limits, proposals, consents and schedules belong to that principal, and outlive a session.
+//! Principals: the clients and subjects that sessions act for. Limits, proposals, consents and schedules belong to the
+//! principal, and outlive a session.
 //!
 //! The rest of the state machine sees a principal as a [`ClientRecord`] whose identity is the principal's id.
 
@@ -21,29 +22,30 @@ use crate::model::tenant::Tenant;
 use crate::state::handler::Execution;
 use crate::state::records::{self, ClientRecord};
 
-/// Whom a session acts for.
+/// The client or subject that a session acts for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Owner {
-    /// Somebody who logged in.
+    /// A subject that logged in under a login role.
     Subject {
         /// The login role.
         role: Name,
-        /// Distinguishes it from other roles that had this name.
+        /// The log index that distinguishes the role from other roles that had this name.
         role_index: u64,
         /// The subject.
         subject: String,
     },
     /// A client that opened the session for itself.
     Client {
-        /// Its name.
+        /// The client's name.
         name: Name,
-        /// Its identity.
+        /// The client's identity.
         key: PublicKey,
-        /// When it was registered. Its sessions do not return if it is removed and added again.
+        /// When the client was registered, so that its sessions stay ended if it is removed and added again.
         added_ms: u64,
     },
-    /// A client with the role `delegator`, within some of its ACL policies. Any release may change its Rust type.
+    /// A delegated session: a client with the role `delegator`, limited to some of its ACL policies. Any release may
+    /// change this variant's Rust type.
     #[doc(hidden)]
     Delegate(Box<Delegate>),
 }
@@ -62,12 +64,12 @@ impl Owner {
         Self::Client { name: client.name.clone(), key: client.key, added_ms: client.added_ms }
     }
 
-    /// The id of its principal: a hash in the form of a public key, whose private key nobody has.
+    /// The id of the owner's principal: a hash in the form of a public key, whose private key nobody has.
     pub(crate) fn id(&self) -> Result<PublicKey, StoreFault> {
         hash_to_id(|attempt| tagged_hash("symbolon/principal/v1", &joined!(self, attempt)))
     }
 
-    /// Its login role, if it is a subject.
+    /// The login role, if the owner is a subject.
     #[must_use]
     pub const fn role(&self) -> Option<&Name> {
         match self {
@@ -76,7 +78,7 @@ impl Owner {
         }
     }
 
-    /// The client whose rights it has, unless it is the subject of a login role.
+    /// The client whose rights the session has. `None` for the subject of a login role.
     #[must_use]
     pub fn client_name(&self) -> Option<&Name> {
         match self {
@@ -96,7 +98,8 @@ impl Owner {
         }
     }
 
-    /// The identity of that client, whose limits its uses count against.
+    /// The identity of the client whose limits the session's uses count against. `None` for the subject of a login
+    /// role.
     pub(crate) fn client_key(&self) -> Option<PublicKey> {
         match self {
             Self::Subject { .. } => None,
@@ -105,7 +108,8 @@ impl Owner {
         }
     }
 
-    /// A client's name, or else a text with a colon such as `ROLE:SUBJECT`, which no client can be called.
+    /// The owner's label: a client's name, or else a text with a colon such as `ROLE:SUBJECT`, which no client can be
+    /// called.
     #[must_use]
     pub fn label(&self) -> String {
         match self {
@@ -115,7 +119,7 @@ impl Owner {
         }
     }
 
-    /// The label for fields that hold only names. Two subjects may look the same here.
+    /// The owner's label as a valid [`Name`], for fields that hold only names. Two subjects may get the same one.
     fn name(&self) -> Name {
         match self {
             Self::Subject { role, subject, .. } => Name::sanitised(&format!("login/{role}/{subject}")),
@@ -124,7 +128,7 @@ impl Owner {
         }
     }
 
-    /// Where its rights come from now; `None` once its role or client is removed.
+    /// The login role or client that the owner's rights come from now. `None` once that is removed.
     pub(super) fn source(&self, tables: &impl Tables) -> Result<Option<RightsSource>, StoreFault> {
         Ok(match self {
             Self::Subject { role, role_index, .. } => login_roles::record(tables, role)?
@@ -137,7 +141,8 @@ impl Owner {
         })
     }
 
-    /// The record that stands for it. It has no grants, so it is never taken for an administrator; [`Rights`] has them.
+    /// A client record that stands for the principal. It has no grants, so it is never taken for an administrator;
+    /// [`Rights`] has the real ones.
     pub(super) fn as_client(&self, id: PublicKey) -> ClientRecord {
         ClientRecord {
             name: self.name(),
@@ -149,13 +154,14 @@ impl Owner {
     }
 }
 
+/// The first candidate hash that is a valid public key.
 fn hash_to_id(candidate: impl Fn(u32) -> Digest) -> Result<PublicKey, StoreFault> {
-    // Half of all hashes are points.
+    // About half of all hashes encode a curve point.
     let id = (0..256).find_map(|attempt| PublicKey::from_bytes(candidate(attempt).as_bytes()).ok());
     id.ok_or_else(|| StoreFault("a principal has no id".to_owned()))
 }
 
-/// All that tells one principal from another.
+/// Everything that a principal's id is derived from.
 pub(super) struct Principal {
     pub(super) owner: Owner,
     pub(super) lineage: Lineage,
@@ -180,19 +186,20 @@ impl Principal {
     }
 }
 
+/// The record from which a session takes its rights.
 pub(super) enum RightsSource {
     Role(LoginRoleRecord),
     Client(ClientRecord),
 }
 
-/// A principal that has sessions, or something that waits.
+/// A principal that has sessions, or a pending proposal or schedule.
 pub(crate) struct PrincipalRecord {
     pub(super) owner: Owner,
-    /// The number of its rows in the table of sessions.
+    /// The number of the principal's rows in the table of sessions.
     pub(super) sessions: u64,
-    /// The entry after which its sessions are valid.
+    /// The index of the entry after which the principal's sessions are valid.
     pub(super) valid_after: u64,
-    /// Until when a proposal or a schedule needs it, in state time.
+    /// Until when a proposal or a schedule needs the principal, in state time.
     pub(super) needed_until_ms: Option<u64>,
 }
 crate::wire_struct!(PrincipalRecord { owner, sessions, valid_after, needed_until_ms });
@@ -201,7 +208,7 @@ pub(super) fn record(tables: &impl Tables, id: &PublicKey) -> Result<Option<Prin
     read(tables, &schema::principal(id))
 }
 
-/// The delegate that a principal is, if it is one.
+/// The delegate behind the principal `id`. `None` unless that is the principal of a delegated session.
 pub(crate) fn delegate(tables: &impl Tables, id: &PublicKey) -> Result<Option<Delegate>, StoreFault> {
     Ok(match record(tables, id)?.map(|principal| principal.owner) {
         Some(Owner::Delegate(delegate)) => Some(*delegate),
@@ -227,7 +234,7 @@ pub(super) fn save(
     store::remember(tables, id, &principal.owner, time_ms)
 }
 
-/// Keeps the requester of a proposal or schedule until a state time, if it is a principal.
+/// Keeps the record of the principal `id` until a state time, for a proposal or schedule. Does nothing for a client.
 pub(crate) fn retain(tables: &mut Transaction<'_>, id: &PublicKey, until_ms: u64) -> Result<(), StoreFault> {
     let Some(mut principal) = record(tables, id)?.filter(|known| known.needed_until_ms < Some(until_ms)) else {
         return Ok(());
@@ -261,8 +268,12 @@ pub(crate) fn stored_requester(tables: &impl Tables, key: &PublicKey) -> Result<
     Ok(owner.source(tables)?.map(|_| owner.as_client(*key)))
 }
 
-/// Whether a requester's requests count as those of `client`: it is that client, a session of it or delegated by it, one of
-/// its subjects, admitted by a record that one of those wrote, or any subject of a role that it brokers.
+/// Whether a requester's requests count as `client`'s own, which matters for self-approval. They do if the requester
+/// is:
+///
+/// - that client, or a session that it opened or delegated;
+/// - a subject that is linked to the client, or was admitted by a record that such a subject wrote; or
+/// - any subject of a login role that the client brokers.
 pub(crate) fn acts_for(tables: &impl Tables, requester: &PublicKey, client: &PublicKey) -> Result<bool, StoreFault> {
     Ok(match record(tables, requester)?.map(|principal| principal.owner) {
         None => identities::current(tables, requester)? == *client,
@@ -328,6 +339,7 @@ impl Rights {
     }
 }
 
+/// The owner behind a principal's id or a session's identity, including sessions that ended recently.
 pub(crate) fn owner_of(tables: &impl Tables, key: &PublicKey) -> Result<Option<Owner>, StoreFault> {
     if let Some(principal) = record(tables, key)? {
         return Ok(Some(principal.owner));
@@ -349,7 +361,8 @@ pub fn name_of(tables: &impl Tables, key: &PublicKey) -> Result<Option<Name>, St
     }
 }
 
-/// Like [`name_of`], with a subject's exact [label](Owner::label), the name of a removed client, or else the identity itself.
+/// A display label for an identity: the name of its client, even a removed one, a session's exact
+/// [label](Owner::label), or else the identity itself.
 ///
 /// # Errors
 /// [`StoreFault`] when the tables cannot be read.

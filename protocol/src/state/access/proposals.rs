@@ -41,15 +41,16 @@ use self::votes::{Voter, awaits_second_person, count, has_second_person};
 /// The state of a proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProposalState {
-    /// It waits for approvals.
+    /// The proposal waits for approvals.
     Waiting,
     /// The change was executed, exactly once.
     Executed,
-    /// As many clients rejected it as would have had to approve it, or a participant rejected its key ceremony.
+    /// As many clients rejected the proposal as would have had to approve it, or a participant rejected its key
+    /// ceremony.
     Rejected,
-    /// The requester withdrew it.
+    /// The requester withdrew the proposal.
     Withdrawn,
-    /// It expired.
+    /// The proposal expired.
     Expired,
 }
 crate::wire_enum!(ProposalState { 1 => Waiting, 2 => Executed, 3 => Rejected, 4 => Withdrawn, 5 => Expired });
@@ -81,15 +82,15 @@ pub struct ProposalRecord {
     pub request: SignedRequest,
     /// The requester.
     pub client: PublicKey,
-    /// When it was proposed, in state time, milliseconds since 1970.
+    /// When the proposal was made, in state time, milliseconds since 1970.
     pub proposed_ms: u64,
     /// The deadline for approvals. The request's own expiry applies only to its submission.
     pub expires_ms: u64,
-    /// Its state. [`ProposalState::Expired`] is never stored, but derived from the time.
+    /// The proposal's state. [`ProposalState::Expired`] is never stored, but derived from the time.
     pub state: ProposalState,
     /// The required approvals, as of the submission or the last vote.
     pub approvals: BTreeSet<Approval>,
-    /// The votes, by client.
+    /// The votes, by the identity of each voter.
     pub voices: BTreeMap<PublicKey, Voice>,
     /// For a key ceremony: the participants' signed approvals, by name.
     pub confirmations: BTreeMap<Name, Spoken>,
@@ -106,7 +107,7 @@ crate::wire_struct!(ProposalRecord {
 });
 
 impl ProposalRecord {
-    /// Whether suspended clients can take part in it.
+    /// Whether the proposal is a [remedy](suspensions::is_remedy), in which suspended clients can take part.
     fn is_remedy(&self) -> Result<bool, StoreFault> {
         Ok(suspensions::is_remedy(&self.request.unverified_body()?.action))
     }
@@ -118,7 +119,7 @@ impl ProposalRecord {
         }
     }
 
-    /// Its state at `time_ms`.
+    /// The proposal's state at `time_ms`.
     fn state_at(&self, time_ms: u64) -> ProposalState {
         let is_over = self.state == ProposalState::Waiting && time_ms >= self.expires_ms;
         if is_over { ProposalState::Expired } else { self.state }
@@ -224,8 +225,8 @@ pub(crate) fn expire_about(tables: &mut Transaction<'_>, path: &SecretPath, time
     expire_matching(tables, time_ms, |command| command.secret() == Some(path))
 }
 
-/// Ends the proposals that would give rights to a client that is removed, or leaves its tenant. A role would register it
-/// again, and hold outside the tenant that it was meant for.
+/// Ends the proposals that would give rights to a client that is removed, or leaves its tenant. Granting a role would
+/// register the client again, or apply outside the tenant that the role was meant for.
 pub(super) fn expire_grants_to(tables: &mut Transaction<'_>, client: &Name, time_ms: u64) -> Result<(), StoreFault> {
     expire_grants(tables, time_ms, |command| match command {
         Command::Action(Action::AddClient { name, .. })
@@ -240,8 +241,8 @@ pub(super) fn expire_grants_to(tables: &mut Transaction<'_>, client: &Name, time
     })
 }
 
-/// Ends the proposals that would admit somebody to a login role that is removed or replaced. They name only the role, and
-/// not the rights that it had.
+/// Ends the proposals that would admit somebody to a login role that is removed or replaced. They name only the role,
+/// so their approvers did not approve its new rights.
 pub(super) fn expire_admissions_to(
     tables: &mut Transaction<'_>,
     login_role: &Name,
@@ -255,7 +256,7 @@ pub(super) fn expire_admissions_to(
     })
 }
 
-/// Ends the proposals of some delegated sessions.
+/// Ends the proposals of the delegated sessions that `matches` selects.
 pub(super) fn expire_of_delegates(
     tables: &mut Transaction<'_>,
     time_ms: u64,
@@ -291,8 +292,8 @@ pub(super) fn expire_of_client(
     expire(tables, time_ms, |tables, record| Ok(identities::current(tables, &record.client)? == client.key))
 }
 
-/// Ends the proposals that count as a client's own, except the remedies that it asked for itself. Those that would end an
-/// earlier suspension of it end too: their votes were not about this one.
+/// Ends the proposals that count as a newly suspended client's own, except the remedies that it asked for itself.
+/// Proposals to resume the client end too: their votes were about an earlier suspension.
 pub(super) fn expire_on_suspension(
     tables: &mut Transaction<'_>,
     time_ms: u64,
@@ -336,7 +337,7 @@ fn expire(
     Ok(())
 }
 
-/// The commands of the proposals that wait.
+/// The commands of the pending proposals.
 pub(super) fn waiting_commands(tables: &impl Tables, time_ms: u64) -> Result<Vec<Command>, StoreFault> {
     let waiting = all(tables)?.into_iter().filter(|(_, record)| record.state_at(time_ms) == ProposalState::Waiting);
     waiting.map(|(_, record)| Ok(record.request.unverified_body()?.action)).collect()
@@ -347,7 +348,7 @@ fn all(tables: &impl Tables) -> Result<Vec<(Vec<u8>, ProposalRecord)>, StoreFaul
     rows.into_iter().map(|(key, row)| Ok((key, decode(&row)?))).collect()
 }
 
-/// The proposal that a client's request is about. A suspended client is refused all but remedies.
+/// Loads the proposal that a client's request is about. A suspended client is refused unless the proposal is a remedy.
 fn stored(tables: &impl Tables, client: &ClientRecord, proposal: &Digest) -> Result<ProposalRecord, Stop> {
     let Some(record) = read::<ProposalRecord>(tables, &schema::proposal(proposal))? else {
         return refuse(ErrorCode::NotFound, format!("nothing with digest {proposal} waits for approvals"));
@@ -424,8 +425,9 @@ fn check_vote(client: &ClientRecord, voter: &Voter, record: &ProposalRecord, vot
     Ok(())
 }
 
-/// Whether a proposal may be approved while a restore has suspended approvals: under dual control, that hold could otherwise
-/// never be lifted. No session can make either request, so no subject matters.
+/// Whether a proposal may be approved even while a restore has suspended approvals. Without this exception, dual
+/// control would make that hold impossible to lift. No session can make either request, so the missing subjects cannot
+/// enable self-approval.
 fn helps_lift_approvals(record: &ProposalRecord) -> Result<bool, StoreFault> {
     Ok(matches!(
         record.request.unverified_body()?.action,

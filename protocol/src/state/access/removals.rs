@@ -1,4 +1,5 @@
-//! The identities of removed clients. They name a client in old records, and let tools warn before one returns.
+//! The identities of removed clients. They resolve names in old records, and let tools warn before such an identity is
+//! registered again.
 
 use crate::base::identity::PublicKey;
 use crate::base::limits;

@@ -42,7 +42,7 @@ use crate::state::{Stop, catalog, refuse, split_stop};
 const SIGN: &str = "sign";
 
 impl ClientRecord {
-    /// Whether it is an administrator or operator, and so may sign membership changes.
+    /// Whether the client is an administrator or operator, and so a membership signer.
     #[must_use]
     pub fn is_steward(&self) -> bool {
         self.grants.iter().any(|grant| grant.role.is_steward())
@@ -60,6 +60,7 @@ pub(crate) fn key_of(tables: &impl Tables, id: Option<KeyId>) -> Result<KeyRecor
     record.ok_or_else(|| Refusal::new(ErrorCode::NotFound, format!("there is no key with id {id}")).into())
 }
 
+/// The resource on which policies decide a request: a key, or the cluster.
 fn subject_of(
     tables: &impl Tables,
     body: &RequestBody<Command>,
@@ -114,7 +115,8 @@ pub(crate) fn find_case(
     let subject = subject_of(tables, body, secret.as_ref())?;
     let principal = Principal::of(tables, client)?;
     if let Some((path, engine)) = command.mount().filter(|(_, engine)| engine.holds_secrets()) {
-        // Only a pattern that covers every secret of the mount covers this text.
+        // A request about the mount needs a role on all of its secrets. Only a pattern that covers them all matches
+        // `PREFIX*`.
         let roles = principal.grants.roles_on_path(&format!("{}*", engine.prefix(path.as_str())));
         return Ok(principal.policies.case_with((&principal.asker, &roles), verb, &subject)?);
     }
@@ -239,13 +241,13 @@ struct Principal {
     policies: Arc<Policies>,
 }
 
-/// A secret at some time.
+/// The secret that a request is about, at the time of the decision.
 #[derive(Clone, Copy)]
 struct SecretAt<'a> {
     path: &'a SecretPath,
-    /// None if it does not exist.
+    /// The secret's record. `None` if the secret does not exist.
     record: Option<&'a SecretRecord>,
-    /// The time against which the expiry of its shares is checked.
+    /// The time against which temporary access to the secret is checked for expiry.
     time_ms: u64,
 }
 
@@ -277,7 +279,8 @@ impl Principal {
             verb,
             subject,
         )?;
-        // A secret may be older than its tenant, and keeps its key until it is rewrapped.
+        // A tenant's client may not move a secret to a key outside the secret's tenant. The current key is exempt: a
+        // secret may be older than its tenant, and keeps its key until it is rewrapped.
         let is_foreign_choice = verb == "write secret"
             && key.name != current
             && self.policies.confining(&self.asker).is_some()
@@ -286,7 +289,7 @@ impl Principal {
     }
 }
 
-/// The actions on the cluster that a command needs beside its own.
+/// The policy actions on the cluster that a command needs in addition to its own.
 fn implied_verbs(tables: &impl Tables, command: &Command) -> Result<Vec<&'static str>, StoreFault> {
     let mut verbs = match command {
         // Whoever chooses a client's identity can become that client, with its roles and groups.
@@ -325,8 +328,8 @@ fn has_groups(role: &LoginRole) -> bool {
     !role.groups.is_empty() || role.tenant.is_some()
 }
 
-/// Whether a client's vote counts for a request, or without one for a change to the cluster. A tenant's client votes
-/// only on its tenant's keys and secrets.
+/// Whether a client's vote counts for the request `body`, or for a change to the cluster if `body` is `None`. A
+/// tenant's client votes only on its tenant's keys and secrets.
 pub(super) fn may_vote(
     tables: &impl Tables,
     name: &Name,
@@ -390,7 +393,7 @@ pub(crate) fn check_right(
     match (body.properties().access, &body.action) {
         (Access::Always, _) => Ok(BTreeSet::new()),
         (Access::Administrator, _) if client.is_administrator() => Ok(BTreeSet::new()),
-        // A policy can forbid it or ask for a second factor, but cannot make it wait.
+        // A policy can forbid a suspension or require a second factor, but cannot make it wait for approvals.
         (_, Command::Client(ClientCommand::Suspend(_))) if client.is_administrator() => {
             let circumstances = Circumstances::of_request(request, &client.credentials, time_ms);
             check_policies(tables, client, body, &circumstances).map(|_| BTreeSet::new())
@@ -421,7 +424,7 @@ pub(crate) fn check_right(
         }
         (Access::Roles(_) | Access::DataRoles(..) | Access::Anybody | Access::Owner, _) => {
             let mut circumstances = Circumstances::of_request(request, &client.credentials, time_ms);
-            // Reads carry no second factor. One that precedes a use or a change leaves that check to it.
+            // Reads carry no second factor. If a read precedes a use or a change, that request is checked for one.
             circumstances.with_factor |= body.properties().path == Path::Read;
             check_policies(tables, client, body, &circumstances)
         }
@@ -535,7 +538,7 @@ pub fn decide_right(
     Ok(judge_right(tables, client, &request.widen())?.map(drop))
 }
 
-/// Like [`decide_right`], but returns the approvals that the request needs first.
+/// Checks that a client may make a request at the current state time, and returns the approvals that it needs first.
 ///
 /// # Errors
 /// Inner: the refusal. Outer: [`StoreFault`] when the store fails.

@@ -1,7 +1,8 @@
-//! The entries of administrators and operators in the membership, when their identities change (`docs/spec/state.md`).
+//! Seats: the entries of administrators and operators in the signed membership, and how they follow a change of
+//! identity (`docs/spec/state.md`).
 //!
-//! Released clients follow only the links that they know. So a seat moves by a `RemoveClient` and an `AddClient` that
-//! carry the attribute [`SEAT_ONLY`], and leave the client itself alone.
+//! Released clients can verify only the kinds of link that they know. So a seat moves through a `RemoveClient` and an
+//! `AddClient` that carry the attribute [`SEAT_ONLY`], and leave the client's own record unchanged.
 
 use super::clients;
 use crate::base::error::ErrorCode;
@@ -18,11 +19,12 @@ use crate::state::records::ClientRecord;
 use crate::state::rules::Rules;
 use crate::state::{Stop, refuse};
 
+/// Whether a request changes only a seat, and the state version supports that.
 pub(crate) fn is_requested<A>(tables: &impl Tables, body: &RequestBody<A>) -> Result<bool, StoreFault> {
     Ok(body.context.contains_key(SEAT_ONLY) && Rules::in_force(tables)?.has_movable_seats)
 }
 
-/// Takes a former identity out of the membership.
+/// Removes a client's former identity from the membership.
 pub(super) fn vacate(tables: &mut Transaction<'_>, cx: &Execution<'_>, name: &Name) -> Result<Change, Stop> {
     let client = clients::named(tables, name)?;
     let membership = members::membership(tables)?;
@@ -35,7 +37,7 @@ pub(super) fn vacate(tables: &mut Transaction<'_>, cx: &Execution<'_>, name: &Na
     members::change(tables, cx)
 }
 
-/// Puts a client's identity into the membership, for a role that it has.
+/// Adds a client's current identity to the membership, for a role that the client already has.
 pub(super) fn take(
     tables: &mut Transaction<'_>,
     cx: &Execution<'_>,

@@ -1,7 +1,7 @@
 //! Sessions: identities that act for a principal until they expire (`docs/spec/logins.md`).
 //!
-//! A session is valid only while its role or client, its broker and its ancestors are. Withdrawing one of those writes a
-//! single row, and the sessions that depend on it stay in the table until they expire or their room is needed.
+//! A session is valid only while its role or client, its broker and its ancestors are. Withdrawing one of those writes
+//! a single row; the dependent sessions stay in the table until they expire or a quota is full.
 
 pub(crate) mod store;
 
@@ -30,32 +30,32 @@ use crate::state::handler::{Executed, Execution, Handler, Query};
 use crate::state::records::{self, ClientRecord};
 use crate::state::{Stop, refuse};
 
-/// Sessions on one page.
+/// The number of sessions on one page.
 const PAGE: usize = 200;
 
 /// A valid session. Times are milliseconds since 1970.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Session {
-    /// The public key that signs its requests.
+    /// The public key that signs the session's requests.
     pub identity: PublicKey,
-    /// Whom it acts for.
+    /// The client or subject that the session acts for.
     pub owner: Owner,
-    /// The number of its ancestors.
+    /// The number of the session's ancestors.
     pub depth: u8,
-    /// When it was opened.
+    /// When the session was opened.
     pub opened_ms: u64,
-    /// The lifetime that it was opened with, in milliseconds.
+    /// The lifetime that the session was opened with, in milliseconds.
     pub ttl_ms: u64,
-    /// When it ends, unless it and its ancestors are renewed.
+    /// When the session ends, unless it and its ancestors are renewed.
     pub ends_ms: u64,
-    /// When it ends at the latest; `u64::MAX` if it can be renewed for ever.
+    /// When the session ends at the latest; `u64::MAX` if it can be renewed for ever.
     pub limit_ms: u64,
 }
 crate::wire_struct!(Session { identity, owner, depth, opened_ms, ttl_ms, ends_ms, limit_ms });
 
 impl Session {
-    /// When it ends at the latest; `None` for a periodic token that lives for as long as it is renewed.
+    /// When the session ends at the latest; `None` for a periodic token that lives for as long as it is renewed.
     #[doc(hidden)]
     #[must_use]
     pub fn limit(&self) -> Option<u64> {
@@ -67,24 +67,24 @@ impl Session {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Caller {
-    /// A client's name, or `ROLE:SUBJECT`.
+    /// The caller's label: a client's name, or `ROLE:SUBJECT`.
     pub label: String,
-    /// The tenant that confines it.
+    /// The tenant that confines the caller.
     pub tenant: Option<Tenant>,
-    /// Its groups.
+    /// The caller's groups.
     pub groups: BTreeSet<Name>,
-    /// Its roles, each with the pattern of the keys or secrets that it covers.
+    /// The caller's roles, each with the pattern of the keys or secrets that it covers.
     pub roles: Vec<(String, String)>,
-    /// Its session, unless it is a client.
+    /// The caller's session, unless it is a client.
     pub session: Option<Session>,
 }
 crate::wire_struct!(Caller { label, tenant, groups, roles, session });
 
-/// What a holder must know of the session or former identity behind a request.
+/// The expiry and the rate-limit account of the session or former identity that signed a request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SessionTerm {
     pub(crate) ends_ms: u64,
-    /// Whose rate limits its uses count against.
+    /// The client or principal whose rate limits the uses count against.
     pub(crate) payer: PublicKey,
 }
 
@@ -104,7 +104,7 @@ impl SessionTerm {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Requester {
-    /// A client's record, or the one that stands for a principal.
+    /// A client's record, or a record that stands for a session's principal.
     pub client: ClientRecord,
     pub(crate) term: Option<SessionTerm>,
 }
@@ -132,6 +132,7 @@ pub(crate) fn opened_ms(tables: &impl Tables, identity: &PublicKey, time_ms: u64
     Ok(valid(tables, identity, time_ms)?.map(|(record, _)| record.opened_ms))
 }
 
+/// The session with this identity, if it is valid at `time_ms`: not expired, not revoked, and with all its ancestors.
 pub(super) fn valid(
     tables: &impl Tables,
     identity: &PublicKey,
@@ -144,7 +145,7 @@ pub(super) fn valid(
     let mut ends_ms = own.expires_ms;
     let mut limit_ms = own.limit_ms;
     while let Origin::Parent(parent) = root.origin {
-        // An identity that is used again is not the parent.
+        // A session that was opened later under the parent's identity is not the parent.
         let parent = store::session(tables, &parent)?.filter(|parent| parent.opened_index < root.opened_index);
         let Some(parent) = parent else { return Ok(None) };
         root = parent;
@@ -167,7 +168,7 @@ pub(super) fn valid(
     Ok((!is_revoked && time_ms < ends_ms).then_some((own, session)))
 }
 
-/// The requester's own session, if it is not a client.
+/// The requester's own session. `None` if a client signed the request directly.
 fn own_session(
     tables: &impl Tables,
     time_ms: u64,
@@ -186,7 +187,8 @@ fn is_broker(record: &LoginRoleRecord, client: &PublicKey, tenant: Option<&Tenan
     record.valid_after.contains_key(client) && (tenant.is_none() || tenant == record.role.tenant.as_ref())
 }
 
-/// The role under which a client may open a session now, having checked these requirements.
+/// The login role under which a client may open a session now. `checked` is the digest of the requirements that the
+/// client verified, which must still be the role's.
 fn brokered_role(
     tables: &impl Tables,
     client: &ClientRecord,
@@ -290,8 +292,8 @@ pub(super) fn renew(
     Ok(Change::Session)
 }
 
-/// Removes the invalid sessions of one page, so that revoked ones do not keep a quota full. Identities are random, so
-/// each login looks at another page.
+/// Removes the invalid sessions from one page of the table, so that revoked ones do not keep a quota full. Identities
+/// are random, so each login checks a different page.
 fn remove_invalid(tables: &mut Transaction<'_>, after: &PublicKey, time_ms: u64) -> Result<(), StoreFault> {
     let mut page = tables.scan(schema::SESSIONS, &schema::session(after), PAGE)?;
     page.extend(tables.scan(schema::SESSIONS, b"", PAGE - page.len())?);
@@ -304,7 +306,7 @@ fn remove_invalid(tables: &mut Transaction<'_>, after: &PublicKey, time_ms: u64)
     Ok(())
 }
 
-/// Whether an identity is this session, or one of its descendants.
+/// Whether `identity` is the session `ancestor`, or one of its descendants.
 fn descends(tables: &impl Tables, identity: &PublicKey, ancestor: &PublicKey) -> Result<bool, StoreFault> {
     let mut next = store::session(tables, identity)?;
     while let Some(session) = next.filter(|session| session.identity != *ancestor) {
@@ -369,7 +371,7 @@ pub(super) fn page(
     Ok(sessions)
 }
 
-/// A session as release 0.3.0 can decode it.
+/// Converts a session for release 0.3.0, which cannot decode delegates: a delegated session appears as its owner's own.
 fn as_released(tables: &impl Tables, session: Session) -> Result<Session, StoreFault> {
     Ok(match (&session.owner, session.owner.source(tables)?) {
         (Owner::Delegate(_), Some(RightsSource::Client(client))) => {
@@ -445,7 +447,8 @@ impl Handler for SessionCommand {
             Self::ListAll(after) => Ok(encode(&page(tables, after.as_ref(), cx.now_ms, |_| true)?)),
             Self::ShowOwn => Ok(encode(&caller(tables, cx)?)),
             Self::Authorise { action, target } => {
-                // Only a read gets the detail: those of an ordered request are part of the history.
+                // Only a read gets this detail, because the details of a committed request's refusal are hashed into
+                // the history.
                 let approved = cx.viewer(tables)?.authorise_apart_from_approvals(tables, action, target, cx.now_ms)?;
                 approved.map_err(|refusal| refusal.with(NEEDS_APPROVALS, Detail::Number(1)))?;
                 let owner = principals::owner_of(tables, &cx.client.key)?;

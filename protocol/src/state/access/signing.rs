@@ -63,11 +63,11 @@ pub struct Standing {
     additional: Option<(&'static str, Case)>,
     /// Whether the state version knows additional actions.
     has_suites: bool,
-    /// Whether the importer of the version asks for the proof of the import, and for nothing else.
+    /// Whether the request is the importer's, and asks only for the signature that proves the import.
     proves_import: bool,
-    /// The refusal of a Taproot tweak, if the key or the state version takes none.
+    /// The refusal for a request with a Taproot tweak, if the key or the state version allows none.
     no_tweaks: Option<Refusal>,
-    /// Set if the request names another version than the current one.
+    /// The terms under which an earlier version signs, if the request names another version than the current one.
     earlier: Option<EarlierTerms>,
     /// The client's approved signing requests for this key.
     consents: Consents,
@@ -190,7 +190,7 @@ impl Standing {
         &self.core
     }
 
-    /// The state time at which its epoch was committed.
+    /// The state time at which the signing version's current epoch was committed.
     #[must_use]
     pub fn committed_ms(&self) -> u64 {
         self.version.committed_ms
@@ -202,7 +202,7 @@ impl Standing {
         self.two_rounds
     }
 
-    /// Whose rate limits the uses count against, if the requester is a session.
+    /// The client or principal whose rate limits the uses count against, if the requester is a session.
     #[must_use]
     pub fn payer(&self) -> Option<PublicKey> {
         self.term.map(|term| term.payer)
@@ -242,7 +242,7 @@ impl Standing {
     /// The approvals that an otherwise permitted request needs at a state time, usually none.
     ///
     /// # Errors
-    /// As [`Case::judge`].
+    /// `permission_denied`, or `second_factor_needed`.
     pub(crate) fn approvals(
         &self,
         time_ms: u64,
@@ -317,7 +317,8 @@ impl Standing {
         Err(Refusal::new(ErrorCode::PayloadRefused, message))
     }
 
-    /// An earlier version names no successor, and one that is limited to revocation lists must see what it signs.
+    /// Checks what an earlier version may sign: never a statement that names a successor, and no bare digest if it is
+    /// limited to revocation lists.
     fn check_earlier_content(&self, earlier: &EarlierTerms, additional: Option<&str>) -> Result<(), Refusal> {
         let what = match additional {
             Some(ROTATE) => "names no successor",
@@ -331,7 +332,7 @@ impl Standing {
         Err(Refusal::new(ErrorCode::PayloadRefused, message))
     }
 
-    /// The rule for a request's messages.
+    /// The payload rule that the request's messages must satisfy.
     pub(crate) fn content(&self) -> Arc<ContentRule> {
         let only_crls = self.earlier.as_ref().is_some_and(|earlier| earlier.only_crls);
         if self.proves_import {
@@ -346,8 +347,8 @@ impl Standing {
         }
     }
 
-    /// Like [`Self::allows`], and also checks the messages against the payload rule. The coordinator uses this to
-    /// refuse early what every holder would refuse.
+    /// Checks that a request may be signed now, as [`Self::allows`] does, and that its messages satisfy the payload
+    /// rule. The coordinator uses this to refuse early what every holder would refuse.
     ///
     /// # Errors
     /// The refusal, naming the first rule that is broken.
@@ -382,7 +383,7 @@ fn signing_key(tables: &impl Tables, body: &RequestBody<Command>) -> Result<reco
     Ok(key)
 }
 
-/// A key's current version. Refuses if there is none, or if a staged successor blocks its use.
+/// A key's current version. Refuses if there is none, or if it has expired while its successor is still staged.
 fn current_version(tables: &impl Tables, key: &records::KeyRecord) -> Result<VersionRecord, Stop> {
     let version = match key.current {
         Some(number) => read::<VersionRecord>(tables, &schema::version(&key.id, number))?,

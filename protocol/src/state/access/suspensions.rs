@@ -1,7 +1,8 @@
 //! Suspended clients (`docs/spec/approval.md`).
 //!
-//! One administrator suspends at once, so a thief can do it too, and first. A suspended client therefore keeps just the
-//! rights that shut a thief out again, and cannot use them alone.
+//! One administrator can suspend a client without approvals, so a thief with an administrator's identity can too, and
+//! can act first. A suspended client therefore keeps the *remedies*, the commands that lock a thief out again, but
+//! cannot run them without a second person.
 
 use std::collections::BTreeSet;
 
@@ -49,7 +50,8 @@ pub(crate) fn check_active(tables: &impl Tables, client: &ClientRecord) -> Resul
     Err(Refusal::new(ErrorCode::PermissionDenied, message).with(SUSPENDED, Detail::Text(client.to_string())).into())
 }
 
-/// Whether a command removes a client or ends a suspension: the changes that a suspended client can help to make.
+/// Whether a command is a remedy: it removes a client or ends a suspension. A suspended client can take part only in
+/// these changes.
 pub(crate) const fn is_remedy(command: &Command) -> bool {
     matches!(command, Command::Action(Action::RemoveClient { .. }) | Command::Client(ClientCommand::Resume(_)))
 }
@@ -59,7 +61,7 @@ pub(super) fn admit(tables: &impl Tables, client: &ClientRecord, command: &Comma
     let stays_open = match command {
         Command::Action(Action::ListMembers { .. } | Action::ListProposals) => true,
         Command::Approval(ApprovalCommand::ListDetails) => true,
-        // Their proposal decides.
+        // These are checked against their proposal, which must be a remedy.
         Command::Approval(ApprovalCommand::Justify { .. }) => true,
         Command::Action(Action::Approve { .. } | Action::Withdraw { .. }) => true,
         Command::Client(ClientCommand::Suspend(_) | ClientCommand::ListSuspended) => client.is_administrator(),
@@ -68,7 +70,7 @@ pub(super) fn admit(tables: &impl Tables, client: &ClientRecord, command: &Comma
     if stays_open { Ok(()) } else { check_active(tables, client) }
 }
 
-/// Whether a change must wait for somebody else's consent, even if no rule asks for approvals.
+/// Whether a change must wait for a second person, even if no rule asks for approvals.
 pub(crate) fn needs_second_person(
     tables: &impl Tables,
     client: &ClientRecord,
@@ -82,8 +84,8 @@ pub(super) fn is_approver(tables: &impl Tables, groups: &BTreeSet<Name>) -> Resu
     Ok(!groups.is_empty() && Policies::of(tables)?.approving_groups().any(|group| groups.contains(group)))
 }
 
-/// Whether a command takes away what an approver or administrator votes or acts with, and so is also decided as
-/// `remove from group`.
+/// Whether a command removes an approver, its identity or a second credential, or an administrator's second credential.
+/// Such a command is also authorised as `remove from group`.
 pub(super) fn weakens_approver(tables: &impl Tables, command: &Command) -> Result<bool, StoreFault> {
     let (Command::Action(Action::RemoveClient { name } | Action::RemoveCredential { client: name, .. })
     | Command::Client(ClientCommand::SetIdentity { name, .. })) = command
@@ -99,7 +101,7 @@ pub(super) fn weakens_approver(tables: &impl Tables, command: &Command) -> Resul
     Ok(is_administrators_factor || is_approver(tables, &read(tables, &schema::groups(name))?.unwrap_or_default())?)
 }
 
-/// Suspends a client. Its sessions end, and so does what it has proposed or approved, apart from remedies.
+/// Suspends a client. Its sessions end, and so do its proposals and approvals, apart from remedies.
 pub(super) fn suspend(tables: &mut Transaction<'_>, cx: &Execution<'_>, name: &Name) -> Result<(), Stop> {
     if !settings::is_enabled(tables, Setting::ClientSuspension)? {
         let message =
@@ -130,7 +132,7 @@ pub(super) fn resume(tables: &mut Transaction<'_>, names: &BTreeSet<Name>) -> Re
     if has_ended_any { Ok(()) } else { refuse(ErrorCode::WrongState, "none of these clients is suspended") }
 }
 
-/// Ends a client's suspension, and returns whether it had one. Otherwise it writes nothing.
+/// Ends a client's suspension, and returns whether it had one. Writes nothing if it had none.
 pub(super) fn end(tables: &mut Transaction<'_>, name: &Name) -> Result<bool, StoreFault> {
     let was_suspended = is_suspended(tables, name)?;
     if was_suspended {
@@ -139,7 +141,7 @@ pub(super) fn end(tables: &mut Transaction<'_>, name: &Name) -> Result<bool, Sto
     Ok(was_suspended)
 }
 
-/// Refuses a state whose only administrator is suspended, with nobody who could consent to the end of that.
+/// Refuses a state in which the only administrator is suspended, and no approver could agree to resume it.
 pub(super) fn check_resumable(tables: &impl Tables) -> Result<(), Stop> {
     let administrators = tables.scan(schema::ADMINISTRATORS, b"", limits::ADMINISTRATORS)?;
     let [(_, only)] = administrators.as_slice() else { return Ok(()) };

@@ -61,8 +61,8 @@ pub(crate) fn check_joined(tables: &impl Tables, client: &Name, group: &Name) ->
         .map_or(Ok(()), |tenant| check_exists(tables, &tenant).and_then(|()| check_client(tables, client)))
 }
 
-/// Completes a client's exit from a group, if that is a tenant's. Its rights were granted for the tenant alone, so none
-/// may reach beyond it.
+/// Completes a client's exit from a group, if the group is a tenant's. The client's rights were granted for the tenant
+/// alone, so the exit is refused if any would reach beyond it.
 pub(super) fn leave(tables: &mut Transaction<'_>, name: &Name, group: &Name) -> Result<(), Stop> {
     let Some(tenant) = Tenant::of_group(group) else { return Ok(()) };
     let client: Option<ClientRecord> = read(tables, &schema::client(name))?;
@@ -83,7 +83,7 @@ pub(super) fn leave(tables: &mut Transaction<'_>, name: &Name, group: &Name) -> 
     Ok(proposals::expire_grants_to(tables, name, time_ms)?)
 }
 
-/// Describes a right that only its former tenant has kept a client from using elsewhere.
+/// Describes a right of a client that would reach beyond its former tenant, if there is one.
 fn right_beyond(tables: &impl Tables, client: &ClientRecord, tenant: &Tenant) -> Result<Option<String>, Stop> {
     let rights = Rights::of(tables, client)?;
     let on_keys = client.grants.iter().map(|grant| (grant.role.name(), &grant.keys));
@@ -100,7 +100,8 @@ fn right_beyond(tables: &impl Tables, client: &ClientRecord, tenant: &Tenant) ->
     Ok(brokered.map(|role| format!("the rights of login role `{}`, as its broker,", role.name)))
 }
 
-/// Checks that a client is in at most one tenant, and then does not manage the cluster.
+/// Checks that a client is in at most one tenant, and that a tenant's client is neither an administrator nor an
+/// operator.
 pub(crate) fn check_client(tables: &impl Tables, name: &Name) -> Result<(), Stop> {
     if !Rules::in_force(tables)?.has_tenants {
         return Ok(());

@@ -23,7 +23,7 @@ pub enum Path {
     Read,
 }
 
-/// What a request is about.
+/// The resource that a request is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum About {
     /// An existing key, by the id in the request body.
@@ -49,7 +49,8 @@ pub(crate) enum Effect {
     PlansUse,
     /// May withdraw a permission, so the reply waits for a barrier.
     Withdraws,
-    /// May restrict what others read or enforce, so the reply waits for a barrier too. Nodes of releases up to 0.4.0 run none.
+    /// May restrict what others read or enforce, so the reply waits for a barrier. Nodes of releases up to 0.4.0 run no
+    /// barrier for these commands.
     Restricts(Enforcers),
     /// Neither uses a key nor withdraws a permission.
     Neutral,
@@ -58,9 +59,9 @@ pub(crate) enum Effect {
 /// Who enforces a restriction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Enforcers {
-    /// Clients and agents, which read it from a majority of the voters.
+    /// Clients and agents, which read the restriction from a majority of the voters.
     Readers,
-    /// Also the holders, under their leases.
+    /// The holders, under their leases, as well as clients and agents.
     Holders,
 }
 
@@ -69,7 +70,8 @@ pub(crate) enum Enforcers {
 pub(crate) enum Access {
     /// Policies decide. The built-in ones permit administrators and these roles.
     Roles(&'static [Role]),
-    /// Like `Roles`, with the roles for encryption, derivation and secrets too.
+    /// Policies decide. The built-in ones permit administrators, these roles, and these roles for encryption,
+    /// derivation and secrets.
     DataRoles(&'static [Role], &'static [DataRole]),
     /// Policies decide. The built-in ones permit every client.
     Anybody,
@@ -88,7 +90,7 @@ pub(crate) enum Access {
     Owner,
 }
 
-/// One row of the table.
+/// The properties of one command: its names, where it is decided, its resource, its effect, and who may ask for it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Properties {
     /// The name in logs and errors.
@@ -203,37 +205,37 @@ impl Action {
         }
     }
 
-    /// Its name in logs and errors.
+    /// The action's name in logs and errors.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         self.properties().name
     }
 
-    /// Where it is decided.
+    /// Where the action is decided.
     #[must_use]
     pub const fn path(&self) -> Path {
         self.properties().path
     }
 
-    /// Whether its request names an existing key by id.
+    /// Whether the action's request names an existing key by id.
     #[must_use]
     pub const fn names_key(&self) -> bool {
         matches!(self.properties().about, About::KeyId)
     }
 
-    /// Whether its request names messages to sign.
+    /// Whether the action's request names messages to sign.
     #[must_use]
     pub const fn names_messages(&self) -> bool {
         matches!(self.properties().effect, Effect::Uses | Effect::PlansUse)
     }
 
-    /// Whether it may withdraw a permission. The reply then waits for a barrier (`docs/spec/fresh.md`).
+    /// Whether the action may withdraw a permission. The reply then waits for a barrier (`docs/spec/fresh.md`).
     #[must_use]
     pub const fn takes_away(&self) -> bool {
         matches!(self.properties().effect, Effect::Withdraws)
     }
 
-    /// The proposal that it approves, rejects or withdraws, by the digest of its request.
+    /// The proposal that the action approves, rejects or withdraws, by the digest of its request.
     #[must_use]
     pub const fn proposal(&self) -> Option<Digest> {
         match self {

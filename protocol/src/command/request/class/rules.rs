@@ -12,11 +12,11 @@ use crate::model::class::KeyClass;
 /// The minimum threshold, as a fraction of a key's holders.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Quorum {
-    /// More than half of them.
+    /// More than half of the holders.
     Majority,
     /// Two thirds, rounded up, and more than half.
     TwoThirds,
-    /// All of them. Losing one holder loses the key.
+    /// All of the holders. Losing one holder loses the key.
     All,
 }
 crate::wire_enum!(Quorum { 1 => Majority, 2 => TwoThirds, 3 => All });
@@ -90,7 +90,7 @@ impl ClassRules {
     /// Checks that a threshold meets the class's quorum for this number of holders.
     ///
     /// # Errors
-    /// As [`Self::admit`].
+    /// `invalid_argument` naming the lowest threshold that the class allows.
     pub fn admit_threshold(&self, threshold: Threshold, holders: usize) -> Result<(), Refusal> {
         let least = self.quorum.of(holders);
         if threshold.get() >= least {
@@ -127,11 +127,11 @@ impl fmt::Display for ClassRules {
 
 /// A policy value for which lower is stricter.
 struct Value {
-    /// The option that sets it.
+    /// The command-line option that sets the value.
     name: &'static str,
-    /// `None` if unlimited.
+    /// The limit. `None` if unlimited.
     number: Option<u64>,
-    /// Whether it is a duration in milliseconds.
+    /// Whether the value is a duration in milliseconds.
     is_time: bool,
 }
 

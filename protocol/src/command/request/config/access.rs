@@ -9,22 +9,22 @@ use crate::base::wire::encode;
 use crate::command::request::{DataGrant, Grant, LoginRole};
 use crate::model::tenant::Tenant;
 
-/// What a client has.
+/// A client's groups, roles and linked subjects.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClientAccess {
-    /// Its groups, among them that of its tenant.
+    /// The client's groups, including that of its tenant.
     pub groups: BTreeSet<Name>,
-    /// Its roles on keys.
+    /// The client's roles on keys.
     pub grants: BTreeSet<Grant>,
-    /// Its roles for encryption, derivation and secrets.
+    /// The client's roles for encryption, derivation and secrets.
     pub data_grants: BTreeSet<DataGrant>,
-    /// The subjects that it logs in as.
+    /// The subjects that the client logs in as.
     pub subjects: BTreeSet<String>,
 }
 crate::wire_struct!(ClientAccess { groups, grants, data_grants, subjects });
 
 impl ClientAccess {
-    /// Its grants of the roles `admin` and `operator`, which are part of the signed membership.
+    /// The client's grants of the roles `admin` and `operator`, which are part of the signed membership.
     #[must_use]
     pub fn steward_grants(&self) -> BTreeSet<Grant> {
         self.grants.iter().filter(|grant| grant.role.is_steward()).cloned().collect()
@@ -34,14 +34,15 @@ impl ClientAccess {
 /// A registered client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClientEntry {
-    /// Its identity.
+    /// The client's identity.
     pub key: PublicKey,
-    /// Its roles, groups and subjects.
+    /// The client's roles, groups and subjects.
     pub access: ClientAccess,
 }
 crate::wire_struct!(ClientEntry { key, access });
 
-/// All that an atomic change can edit. Second credentials, secret ids, sessions and shared secrets are not part of it.
+/// Everything that an atomic change can edit. Second credentials, secret ids, sessions and shared secrets are not
+/// included.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AccessState {
     /// The tenants.
@@ -56,7 +57,7 @@ pub struct AccessState {
 crate::wire_struct!(AccessState { tenants, clients, login_roles, policies });
 
 impl AccessState {
-    /// Its hash.
+    /// The hash of the access state.
     #[must_use]
     pub fn digest(&self) -> Digest {
         tagged_hash("symbolon/access-state/v1", &encode(self))
@@ -73,7 +74,7 @@ impl AccessState {
             .collect()
     }
 
-    /// The state that some edits ask for.
+    /// The access state after `edits`.
     #[must_use]
     pub fn after(&self, edits: &[Edit]) -> Self {
         let mut state = self.clone();

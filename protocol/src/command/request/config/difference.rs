@@ -1,17 +1,17 @@
-//! The change of one thing, in the form of a diff.
+//! The change of one object, such as a client or a policy, in the form of a diff.
 
 use std::fmt;
 
-/// What becomes of a thing, or of one of its lines.
+/// What happens to an object, or to one of its lines, in a [`Difference`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mark {
-    /// It is new.
+    /// The object or line is new.
     Added,
-    /// It goes.
+    /// The object or line is removed.
     Removed,
-    /// Some of its lines change.
+    /// Some of the object's lines change.
     Changed,
-    /// It stays, and is shown as context.
+    /// The line is unchanged, and is shown as context.
     Kept,
 }
 impl_name!(Mark { Added => "added", Removed => "removed", Changed => "changed", Kept => "kept" });
@@ -25,27 +25,27 @@ impl_fmt!(Display for Mark, |this| "{}", match this {
 /// One line of a [`Difference`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Line {
-    /// What becomes of it.
+    /// What happens to the line.
     pub mark: Mark,
-    /// Its text, which may be a client's and so is escaped for display.
+    /// The line's text. It may come from a client, and so is escaped for display.
     pub text: String,
 }
 
 /// The change of a client, a policy, a key or the like.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {
-    /// Whether it is added, removed or changed.
+    /// Whether the object is added, removed or changed.
     pub mark: Mark,
-    /// What kind of thing it is.
+    /// The kind of object, such as `client`.
     pub kind: &'static str,
-    /// Its name; empty if the cluster has only one of this kind.
+    /// The object's name; empty if the cluster has only one of this kind.
     pub name: String,
-    /// All that it was and becomes.
+    /// The object's kept, removed and added lines.
     pub lines: Vec<Line>,
 }
 
 impl Difference {
-    /// Compares two lists of facts, whose order means nothing. `None` stands for a thing that does not exist.
+    /// Compares two unordered lists of facts about an object. `None` means that the object does not exist.
     #[must_use]
     pub fn of_facts(
         kind: &'static str,
@@ -62,7 +62,7 @@ impl Difference {
         Self { mark, kind, name: name.to_string(), lines: [kept, removed, added].concat() }
     }
 
-    /// Compares two texts. All between their common first and last lines counts as replaced.
+    /// Compares two texts. Everything between their common first and last lines counts as replaced.
     #[must_use]
     pub fn of_text(kind: &'static str, name: &dyn fmt::Display, before: Option<&str>, after: Option<&str>) -> Self {
         let mut removed = Vec::from_iter(before.into_iter().flat_map(text_lines));
@@ -77,13 +77,13 @@ impl Difference {
         Self { mark: mark_of(before.is_some(), after.is_some()), kind, name: name.to_string(), lines }
     }
 
-    /// Its mark, kind and name.
+    /// The mark, kind and name of the object, in one line.
     #[must_use]
     pub fn heading(&self) -> String {
         format!("{} {} {}", self.mark, self.kind, self.name).trim_end().to_owned()
     }
 
-    /// Its heading and the lines that change, for the audit log.
+    /// The heading and the changed lines, in one line for the audit log.
     pub(super) fn in_one_line(&self) -> String {
         let changed = self.lines.iter().filter(|line| line.mark != Mark::Kept);
         match Vec::from_iter(changed.map(|line| format!("{} {}", line.mark, line.text.trim()))).join(", ") {
@@ -101,7 +101,7 @@ const fn mark_of(existed: bool, exists: bool) -> Mark {
     }
 }
 
-/// A carriage return ends a line for Cedar and on a screen, so it does here.
+/// Splits a text into lines. A lone carriage return ends one too, as it does for Cedar and on a screen.
 fn text_lines(text: &str) -> impl Iterator<Item = &str> {
     text.lines().flat_map(|line| line.split('\r'))
 }

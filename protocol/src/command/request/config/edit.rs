@@ -14,14 +14,15 @@ use crate::command::request::{
 };
 use crate::model::tenant::Tenant;
 
-/// A named entry before and after a change. With both, the signed request alone shows an approver the difference.
+/// A named entry before and after a change. Because it holds both, the signed request alone shows an approver the
+/// difference.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Delta<T> {
     /// The name of the entry.
     pub name: Name,
-    /// `None` if it is added.
+    /// The entry before the change. `None` if it is added.
     pub before: Option<T>,
-    /// `None` if it is removed.
+    /// The entry after the change. `None` if it is removed.
     pub after: Option<T>,
 }
 crate::wire_struct!(Delta<T: Wire> { name, before, after });
@@ -72,7 +73,8 @@ crate::wire_enum!(Edit {
     5 => Policy(delta),
 });
 
-/// When a command runs within a change. Each finds what it refers to, and removals make room under the quotas.
+/// The stage at which a command runs within an atomic change. In this order each command finds what it refers to, and
+/// removals make room under the quotas first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     NewTenants,
@@ -117,7 +119,7 @@ impl Edit {
         }
     }
 
-    /// Checks what can be told without the cluster's state.
+    /// Validates the edit, as far as that is possible without the cluster's state.
     ///
     /// # Errors
     /// `invalid_argument` or `too_large`, naming the entry.
@@ -149,7 +151,7 @@ impl Edit {
         Err(Refusal::new(ErrorCode::InvalidArgument, problem))
     }
 
-    /// What it changes, as a plan and an approver show it.
+    /// The edit as a diff, which plans and approvers are shown.
     #[must_use]
     pub fn difference(&self) -> Difference {
         match self {
@@ -169,7 +171,7 @@ impl Edit {
     }
 }
 
-/// Whether it would change the signed membership, which takes a link of its own.
+/// Whether an edit of a client would change the signed membership, which needs a link of its own.
 fn changes_membership(Delta { before, after, .. }: &Delta<ClientEntry>) -> bool {
     membership_entry(before.as_ref()) != membership_entry(after.as_ref())
 }
@@ -179,11 +181,13 @@ fn membership_entry(client: Option<&ClientEntry>) -> Option<(PublicKey, BTreeSet
     client.map(|client| (client.key, client.access.steward_grants())).filter(|(_, grants)| !grants.is_empty())
 }
 
-/// Whether a login role leaves its tenant for none. No command does that, so the role is removed and added again.
+/// Whether an edit takes a login role out of its tenant without giving it another. No command does that, so the role is
+/// removed and added again.
 fn leaves_tenant(Delta { before, after, .. }: &Delta<LoginRole>) -> bool {
     before.as_ref().zip(after.as_ref()).is_some_and(|(before, after)| before.tenant.is_some() && after.tenant.is_none())
 }
 
+/// The commands that turn the client `before` into `after`, with removals first.
 fn client_commands(client: &Name, before: Option<&ClientEntry>, after: &ClientEntry) -> Vec<Command> {
     let name = || client.clone();
     let key = after.key;
@@ -198,7 +202,8 @@ fn client_commands(client: &Name, before: Option<&ClientEntry>, after: &ClientEn
         Some(_) => {}
     }
 
-    // Roles were granted for the tenant alone. Those that stay are granted again, which takes the right to grant them.
+    // A client that leaves its tenant loses its roles, which were granted for the tenant alone. Those that it should
+    // keep are granted again, which needs the right to grant them.
     let mut left = Vec::from_iter(old.groups.difference(&new.groups));
     let kept = match left.iter().any(|group| Tenant::of_group(group).is_some()) {
         true => ClientAccess { grants: old.steward_grants(), ..ClientAccess::default() },

@@ -1,4 +1,4 @@
-//! Keeps the accessors of auth mounts, by which templates name them, the same in a restored cluster.
+//! Numbers the accessors of auth mounts. Policy templates name mounts by accessor, so a restore must preserve them.
 
 use super::records::{self, Stored};
 use crate::base::id::Name;
@@ -9,10 +9,12 @@ use crate::model::delegation::{Accessor, Collection, Record, RecordId};
 use crate::state::handler::Execution;
 use crate::state::rules::Rules;
 
-/// Set in every drawn number, so that it is not the index of an entry that created an earlier mount.
+/// The bit that is set in every hashed accessor number, so that none equals an older mount's number, which is a log
+/// index.
 const DRAWN: u32 = 1 << 31;
 
-/// Gives a new mount a number that no mount of this cluster, or of one that it restores, is likely to have had.
+/// Gives a new mount an accessor number that no mount of this cluster, or of a cluster that it restores, is likely to
+/// have had.
 pub(super) fn draw(
     tables: &mut Transaction<'_>,
     cx: &Execution<'_>,
@@ -27,7 +29,8 @@ pub(super) fn draw(
     records::annotate(tables, cx, owner, Record::Accessor(Accessor { mount: mount.clone(), number: number.into() }))
 }
 
-/// Records the numbers of the mounts from before state version 5, since a policy that is being written may name them.
+/// Records the accessor numbers of an owner's mounts from before state version 5, since a policy that is being written
+/// may name them.
 pub(super) fn pin(tables: &mut Transaction<'_>, cx: &Execution<'_>, owner: &Name) -> Result<(), StoreFault> {
     if !Rules::in_force(tables)?.has_entities {
         return Ok(());

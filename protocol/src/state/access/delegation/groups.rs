@@ -1,4 +1,4 @@
-//! External groups. Agents work out who is a member; the cluster keeps a group from outliving its mount.
+//! External groups. Agents determine the members; the cluster only keeps a group's alias from outliving its mount.
 
 use super::records::{self, Stored};
 use crate::base::error::ErrorCode;
@@ -35,7 +35,8 @@ pub(super) fn check(tables: &impl Tables, owner: &Name, group: &ExternalGroup) -
     Ok(())
 }
 
-/// Removes the aliases at a mount, so that a later mount at its path does not inherit them. Returns whether there were any.
+/// Removes the group aliases at a mount, so that a later mount at its path does not inherit them. Returns whether there
+/// were any.
 pub(super) fn detach(tables: &mut Transaction<'_>, owner: &Name, mount: &Name) -> Result<bool, StoreFault> {
     let mut has_detached = false;
     for stored in records::collection(tables, owner, &Collection::Groups)? {

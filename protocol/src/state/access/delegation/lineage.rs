@@ -17,13 +17,13 @@ use crate::state::access::principals;
 use crate::state::handler::Execution;
 use crate::state::{Stop, refuse};
 
-/// What a delegated session passes on to its children. It is part of its principal's id.
+/// The origin of a delegated session, which its children inherit. The lineage is part of the principal's id.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Lineage {
     pub(crate) entity: Option<Entity>,
-    /// The authors of the mount, role and secret id with which it logged in.
+    /// The authors of the mount, role and secret id with which the session logged in.
     pub(crate) authors: BTreeSet<Author>,
-    /// Whether a former identity of the owner opened it.
+    /// Whether a former identity of the owner opened the session.
     pub(crate) is_from_former_identity: bool,
 }
 crate::wire_struct!(Lineage { entity, authors, is_from_former_identity });
@@ -42,8 +42,8 @@ pub(super) fn authors_of(tables: &impl Tables, owner: &Name, id: &RecordId) -> R
     })
 }
 
-/// Adds a delegated requester, and the authors behind it, to those of a record. Earlier ones stay, since a write changes
-/// only some of a record's settings.
+/// Adds a delegated requester, and the authors in its lineage, to a record's authors. Earlier authors stay, since a
+/// write changes only some of a record's settings.
 pub(super) fn note_authors(
     tables: &mut Transaction<'_>,
     cx: &Execution<'_>,
@@ -61,7 +61,8 @@ pub(super) fn note_authors(
     subjects.extend(writers);
     let excess = subjects.len().saturating_sub(limits::AUTHORS);
     if excess > 0 {
-        // A pipeline may have a new subject in each run. Only one that is linked to a client can approve.
+        // A pipeline may have a new subject in each run. Only a subject that is linked to a client can approve, so the
+        // others are safe to drop.
         let linked = linked_subjects(tables)?;
         if subjects
             .extract_if(.., |author| *author != Author::Unknown && !author.may_be_among(&linked))
@@ -77,6 +78,7 @@ pub(super) fn note_authors(
     Ok(records::annotate(tables, cx, owner, Record::Authors(authors))?)
 }
 
+/// Every subject that is linked to some client.
 fn linked_subjects(tables: &impl Tables) -> Result<BTreeSet<String>, StoreFault> {
     let mut linked = BTreeSet::new();
     for row in rows(tables, schema::SUBJECTS) {

@@ -29,41 +29,42 @@ const GROUPS: u8 = 5;
 const ADMINISTRATION: u8 = 6;
 const AUTHORS: u8 = 7;
 const ACCESSORS: u8 = 8;
-/// A page ends once it has this size.
+/// The encoded size at which a page of records ends.
 const PAGE_BYTES: usize = 256 * 1024;
-/// How many secret ids each new one checks for expiry.
+/// How many existing secret ids are checked for expiry when a new one is stored.
 const SWEPT: usize = 16;
 
-/// A record in the cluster.
+/// An owner's record as the cluster stores it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Stored {
-    /// Its owner.
+    /// The client that owns the record.
     pub owner: Name,
     /// What the owner stored.
     pub record: Record,
-    /// The entry that created it, which distinguishes it from earlier records with its id.
+    /// The index of the entry that created the record, which distinguishes it from earlier records with the same id.
     pub created_index: u64,
-    /// The state time of that entry.
+    /// The state time at which the record was created.
     pub created_ms: u64,
 }
 crate::wire_struct!(Stored { owner, record, created_index, created_ms });
 
 impl Stored {
-    /// What a request that replaces it, or adds a record below it, names it by.
+    /// The digest by which a request names this record, in order to replace it or to add a record below it.
     #[must_use]
     pub fn digest(&self) -> Digest {
         tagged_hash("symbolon/delegation-record/v1", &encode(self))
     }
 
-    /// What a login under a role of this mount names as checked. So a node that lies about either admits nobody.
+    /// The digest of this mount and one of its roles, which a login states that it was checked against. A node that
+    /// misreports either record to the agent therefore gets nobody admitted.
     #[must_use]
     pub fn requirements(&self, role: &Self) -> Digest {
         tagged_hash("symbolon/auth-requirements/v1", &joined!(self, role))
     }
 }
 
-/// Each name ends with a zero, so that one path is a prefix of another only if that lies below it.
+/// Encodes names as a row path. Each name ends with a zero byte, so that a path is a prefix only of the paths below it.
 fn path(names: &[&Name]) -> Vec<u8> {
     names.iter().flat_map(|name| name.as_str().bytes().chain([0])).collect()
 }
@@ -132,7 +133,7 @@ pub(crate) fn all(tables: &impl Tables) -> Result<Vec<Stored>, StoreFault> {
     below(tables, schema::DELEGATIONS)
 }
 
-/// An empty page is the last.
+/// A page of an owner's records in a collection, starting after `after`. An empty page is the last.
 pub(super) fn page(
     tables: &impl Tables,
     owner: &Name,
@@ -154,7 +155,8 @@ pub(super) fn page(
     Ok(page)
 }
 
-/// The rows of the index for a role. Its name and role id in lower case are reserved, and a login finds it by the last.
+/// The index rows of an auth role. Two reserve its name and role id in lower case; the last maps its exact login name
+/// to the role.
 fn index_rows(owner: &Name, role: &AuthRole) -> BTreeMap<Vec<u8>, Option<Name>> {
     let row = |name: &str| schema::auth_role_name(&login_name_hash(name), &path(&[owner, &role.mount, &role.name]));
     let reserved = [role.name.as_str(), role.login_name()].map(|name| (row(&name.to_ascii_lowercase()), None));
@@ -175,7 +177,8 @@ pub(super) fn find_role(
     Ok(None)
 }
 
-/// Refuses the name of a login role that an auth role has. A login role works at every mount, and Vault ignores case.
+/// Refuses a new login role whose name is the name or role id of an auth role. A login role works at every mount, and
+/// Vault ignores case.
 pub(crate) fn check_login_role(tables: &impl Tables, name: &Name) -> Result<(), Stop> {
     let reserved = schema::auth_role_name(&login_name_hash(&name.as_str().to_ascii_lowercase()), b"");
     if tables.scan(&reserved, b"", 1)?.is_empty() {
@@ -185,6 +188,7 @@ pub(crate) fn check_login_role(tables: &impl Tables, name: &Name) -> Result<(), 
     refuse(ErrorCode::AlreadyExists, message)
 }
 
+/// Checks that a record still has the digest that the requester read. `None` requires that the record does not exist.
 pub(super) fn check_unchanged(
     tables: &impl Tables,
     owner: &Name,
@@ -242,7 +246,7 @@ fn check_role(tables: &impl Tables, owner: &Name, role: &AuthRole) -> Result<(),
     Ok(())
 }
 
-/// Checks a record against its parent, the one that it replaces, and those of other owners.
+/// Checks a record against its parent, the record that it replaces, and the records of other owners.
 fn check_fit(tables: &impl Tables, owner: &Name, record: &Record) -> Result<(), Stop> {
     let id = record.id();
     let parent = id.parent().map(|parent| existing(tables, owner, &parent)).transpose()?.map(|parent| parent.record);
@@ -263,6 +267,8 @@ fn check_fit(tables: &impl Tables, owner: &Name, record: &Record) -> Result<(), 
 }
 
 /// Stores a record, within the quotas. A refusal stores nothing.
+///
+/// A restore stores the messages of these refusals in the replicated state, so they must never change.
 pub(super) fn put(tables: &mut Transaction<'_>, cx: &Execution<'_>, owner: &Name, record: &Record) -> Result<(), Stop> {
     check_fit(tables, owner, record)?;
     let id = record.id();
@@ -295,7 +301,8 @@ pub(super) fn put(tables: &mut Transaction<'_>, cx: &Execution<'_>, owner: &Name
     }
 }
 
-/// Stores what the cluster knows about another record. A full quota does not stop that, since the write may narrow access.
+/// Stores an annotation: the authors or accessor of another record. Quotas do not apply, since the annotated write may
+/// narrow access.
 pub(super) fn annotate(
     tables: &mut Transaction<'_>,
     cx: &Execution<'_>,
@@ -305,7 +312,8 @@ pub(super) fn annotate(
     write(tables, &Stored { owner: owner.clone(), record, created_index: cx.index, created_ms: cx.cluster.time_ms })
 }
 
-/// Removes the expired among a few secret ids. Their hashes are random, so each call looks at others.
+/// Checks a few secret ids after the row `after`, and removes the expired ones. Their hashes are random, so each call
+/// checks different ones.
 fn sweep(tables: &mut Transaction<'_>, prefix: &[u8], after: &[u8], time_ms: u64) -> Result<(), StoreFault> {
     let mut found = tables.scan(prefix, after, SWEPT)?;
     found.extend(tables.scan(prefix, b"", SWEPT - found.len())?);
@@ -327,7 +335,7 @@ fn resize(tables: &mut Transaction<'_>, stored: &Stored, sign: i64) -> Result<()
     ["", stored.owner.as_str()].into_iter().try_for_each(|of| add(tables, schema::delegation_size(of), change))
 }
 
-/// Writes one row, with its index and its size.
+/// Writes a record's row, and updates the role index and the size counters.
 pub(super) fn write(tables: &mut Transaction<'_>, stored: &Stored) -> Result<(), StoreFault> {
     let id = stored.record.id();
     erase(tables, &stored.owner, &id)?;
@@ -347,7 +355,7 @@ fn erase(tables: &mut Transaction<'_>, owner: &Name, id: &RecordId) -> Result<()
     resize(tables, &stored, -1)
 }
 
-/// Removes a record, and all below it.
+/// Removes a record, the records below it, and their annotations.
 pub(super) fn remove(tables: &mut Transaction<'_>, owner: &Name, id: &RecordId) -> Result<(), StoreFault> {
     match id {
         RecordId::Mount(mount) => {

@@ -37,7 +37,7 @@ fn names_in(tables: &impl Tables, table: &[u8]) -> Result<BTreeSet<Name>, StoreF
     rows(tables, table).map(|row| Ok(name(&row?.0)?)).collect()
 }
 
-/// Keeps the records until their owners are confirmed.
+/// Stores the records from a backup, inactive until their owners are confirmed.
 pub(crate) fn stage(tables: &mut Transaction<'_>, owners: Owners) -> Result<(), Stop> {
     for (owner, saved) in owners {
         let saved = Vec::from_iter(saved.into_values());
@@ -47,20 +47,23 @@ pub(crate) fn stage(tables: &mut Transaction<'_>, owners: Owners) -> Result<(), 
     Ok(())
 }
 
-/// Gives a client that was just confirmed its role and its records. What no longer fits becomes a step.
+/// Gives a client that was just confirmed its role `delegator` and its records. Each record that no longer fits is
+/// reported as a restore step.
 pub(crate) fn confirm(tables: &mut Transaction<'_>, cx: &Execution<'_>, owner: &Name) -> Result<(), Stop> {
     let Some(mut saved) = read::<Vec<Record>>(tables, &schema::restored_owner(owner))? else { return Ok(()) };
     tables.remove(schema::restored_owner(owner));
     let client = clients::named(tables, owner)?;
     let mut grants = Rights::of(tables, &client)?.data_grants;
     if client.is_steward() || !grants.insert(DataGrant::delegator()) {
+        // This text is stored in the replicated state, and must never change.
         let what = format!("what `{owner}` had delegated is not restored: it is a steward or an owner in this cluster");
         steps::add(tables, &RestoreStep::Lost(what));
         return Ok(());
     }
     tables.put(schema::data_grants(owner), &grants);
     appoint(tables, cx.index, owner)?;
-    // If the quota runs out, a role must not return without a group that denies.
+    // Records without a parent go first, so that if the quota runs out, no role is restored without a group that
+    // restricts it.
     saved.sort_by_key(|record| record.id().parent().is_some());
     let mut lost: Vec<RecordId> = Vec::new();
     for record in saved {
@@ -69,7 +72,7 @@ pub(crate) fn confirm(tables: &mut Transaction<'_>, cx: &Execution<'_>, owner: &
             continue;
         }
         if id.is_annotation() {
-            // An expired secret id is swept while the others return.
+            // The annotated record may be gone: restoring a secret id sweeps the expired ones.
             if id.parent().map_or(Ok(None), |parent| records::get(tables, owner, &parent))?.is_some() {
                 records::annotate(tables, cx, owner, record)?;
             }
@@ -81,7 +84,8 @@ pub(crate) fn confirm(tables: &mut Transaction<'_>, cx: &Execution<'_>, owner: &
     Ok(())
 }
 
-/// A later record replaces the saved one, since it may be stricter. Of new ones only those come back that may deny.
+/// Applies a record that was written after the backup. It replaces the saved record, since it may be stricter. A new
+/// record is restored only if it may deny access.
 pub(super) fn follow_put(updater: &mut Updater<'_>, owner: &Name, record: &Record) {
     let id = record.id();
     let is_followed = updater.change_supplement(|supplement| {
@@ -120,6 +124,7 @@ pub(super) fn follow_author(updater: &mut Updater<'_>, owner: &Name, record: &Re
     });
 }
 
+/// Applies a removal that happened after the backup to the saved records.
 pub(super) fn follow_removal(updater: &mut Updater<'_>, owner: &Name, removed: &RecordId) {
     let was_saved = updater.change_supplement(|supplement| {
         let Some(saved) = supplement.additions.owners.get_mut(owner) else { return false };
@@ -135,7 +140,7 @@ pub(super) fn follow_removal(updater: &mut Updater<'_>, owner: &Name, removed: &
     }
 }
 
-/// The client has lost the role, or was removed.
+/// Drops the saved records of an owner that lost the role `delegator`, or was removed, after the backup.
 pub(crate) fn follow_owner_removal(updater: &mut Updater<'_>, owner: &Name) {
     updater.change_supplement(|supplement| supplement.additions.owners.remove(owner));
 }

@@ -1,4 +1,4 @@
-//! Opens delegated sessions, and tells whether one still has its owner and its role.
+//! Opens delegated sessions, and checks that a session's owner and auth role still exist.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,8 @@ use crate::state::records::ClientRecord;
 use crate::state::rules::Rules;
 use crate::state::{Stop, refuse};
 
-/// The owner as which a delegate is decided; `None` once that has lost its role or identity, or the auth role is removed.
+/// The owner whose rights a delegate has. `None` once the owner has lost its role or changed its identity, or the auth
+/// role is removed.
 pub(in crate::state::access) fn owner_of(
     tables: &impl Tables,
     delegate: &Delegate,
@@ -53,7 +54,7 @@ pub(super) fn existing(
     }
 }
 
-/// A role, if it and its mount are what a login was checked against.
+/// An auth role, if the role and its mount still match the digest `checked` that the login was checked against.
 pub(super) fn checked_role(
     tables: &impl Tables,
     owner: &Name,
@@ -131,10 +132,11 @@ fn open_orphan(
 pub(super) struct Login<'a> {
     pub(super) role: Stored,
     pub(super) secret_id: Option<Digest>,
-    /// `None` from an agent that knows no entities.
+    /// The subject's entity. `None` if the agent predates entities.
     pub(super) entity: Option<&'a Entity>,
 }
 
+/// Opens a delegated session for a login that an agent has checked, and consumes one use of its secret id.
 pub(super) fn log_in(
     tables: &mut Transaction<'_>,
     cx: &Execution<'_>,
@@ -163,7 +165,8 @@ pub(super) fn log_in(
     open_orphan(tables, cx, Principal { owner: Owner::Delegate(Box::new(delegate)), lineage }, token, end)
 }
 
-/// Refuses a delegated session an orphan, and a child with policies that it lacks itself.
+/// Keeps a delegated session from widening its rights: it may create neither an orphan token nor a child with policies
+/// that it lacks itself.
 pub(super) fn check_narrower(
     tables: &impl Tables,
     cx: &Execution<'_>,
@@ -181,7 +184,8 @@ pub(super) fn check_narrower(
     }
 }
 
-/// Opens a session with policies. One that a delegated session asks for keeps its subject, role, networks and authors.
+/// Opens a delegated session with the given policies. If the requester is a delegated session too, the new one inherits
+/// its subject, role, networks and authors.
 pub(super) fn create(
     tables: &mut Transaction<'_>,
     cx: &Execution<'_>,

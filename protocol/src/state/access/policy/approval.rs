@@ -15,7 +15,7 @@ const WITHIN: &str = "within ";
 /// A requirement that a number of clients from a group approve.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Approval {
-    /// The group.
+    /// The group whose members approve.
     pub group: Name,
     /// The number of approvals needed.
     pub needed: u8,

@@ -23,7 +23,7 @@ use crate::format::v1::key_facts::KeyFacts;
 
 /// Separates the policy name from the statement number in a Cedar policy id. Names cannot contain it.
 const SEPARATOR: char = '#';
-/// The annotation that names a statement. It identifies a built-in role; in stored policies it is only for readers.
+/// The annotation that names a statement. It identifies a built-in role; in stored policies it is only documentation.
 const ID: &str = "id";
 /// The annotation that names the approval that overrides a `forbid`.
 const APPROVAL: &str = "approval";
@@ -35,9 +35,9 @@ const REQUIRED: &str = "required";
 pub(super) const ANNOTATIONS: [&str; 3] = [ID, APPROVAL, SECOND_FACTOR];
 /// The action group of state changes, which can require approvals or a second factor.
 const CHANGES: &str = "changes";
-/// The action group for uses of keys that protect data, which can require them too.
+/// The action group for uses of keys that protect data, which can require approvals or a second factor.
 const DATA: &str = "data";
-/// The only other action that can require them.
+/// The action of signing, the only one outside [`CHANGES`] and [`DATA`] that can require approvals or a second factor.
 const SIGN: &str = "sign";
 
 /// The conditions under which a `forbid` is waived. All of them must be met.
@@ -109,15 +109,15 @@ fn uid(kind: &EntityTypeName, id: &str) -> EntityUid {
 /// One statement of a policy, with its scope constraints.
 #[derive(Debug, Clone)]
 pub(super) struct Statement {
-    /// The schema that it was validated against.
+    /// The schema that the statement was validated against.
     language: &'static Language,
     policy: Policy,
     principal: PrincipalConstraint,
     action: ActionConstraint,
     resource: ResourceConstraint,
-    /// Whether it reads `context`, so that its result can differ between requests.
+    /// Whether the statement reads `context`, so that its result can differ between requests.
     reads_context: bool,
-    /// Its waiver. An invalid one waives nothing.
+    /// The statement's waiver. An invalid one waives nothing.
     waiver: Option<Result<Waiver, String>>,
 }
 
@@ -137,17 +137,17 @@ impl Statement {
         })
     }
 
-    /// The error message, if its waiver is invalid.
+    /// The error message, if the statement's waiver is invalid.
     pub(super) fn fault(&self) -> Option<&str> {
         self.waiver.as_ref()?.as_ref().err().map(String::as_str)
     }
 
-    /// The approval that its waiver requires.
+    /// The approval that the statement's waiver requires.
     pub(super) fn approval(&self) -> Option<&Approval> {
         self.waiver.as_ref()?.as_ref().ok()?.approval.as_ref()
     }
 
-    /// The name of its policy, if it is a `permit` in a stored one.
+    /// The name of the statement's policy, if it is a `permit` in a stored one.
     pub(super) fn permitting_policy(&self) -> Option<String> {
         let is_permit = self.policy.effect() == Effect::Permit;
         Some(owner(self.policy.id())).filter(|policy| is_permit && !policy.starts_with(super::BUILT_IN))
@@ -161,8 +161,8 @@ impl Statement {
         }
     }
 
-    /// Whether it may forbid the scope's action to its principal, on any resource. Roles depend on the resource; groups
-    /// do not.
+    /// Whether the statement may forbid the scope's action to its principal, on any resource. Roles depend on the
+    /// resource; groups do not.
     pub(super) fn may_forbid(&self, scope: &Scope) -> bool {
         let is_for_others = match &self.principal {
             PrincipalConstraint::Eq(other) => *other != scope.principal,
@@ -174,8 +174,8 @@ impl Statement {
         self.policy.effect() == Effect::Forbid && self.covers_action(scope) && !is_for_others
     }
 
-    /// Whether it applies to somebody who has logged in. A stored `permit` must name a group, because one for every
-    /// client or for a role was not written with outsiders in mind.
+    /// Whether the statement applies to the subjects of login roles. A stored `permit` must name a group, because one
+    /// for every client or for a role was not written with outsiders in mind.
     pub(super) fn applies_to_logins(&self) -> bool {
         let names_group = match &self.principal {
             PrincipalConstraint::In(group) | PrincipalConstraint::IsIn(_, group) => {
@@ -230,7 +230,7 @@ pub(super) struct Scope {
 }
 
 impl Scope {
-    /// Returns `None` if the schema does not know the action.
+    /// Builds the Cedar entities of a request. Returns `None` if the schema does not know the action.
     pub(super) fn new(
         dialect: &'static Dialect,
         asker: &Asker,

@@ -9,7 +9,7 @@ use crate::model::tenant::Tenant;
 pub const TENANT: &str = "role:tenant";
 pub(super) const SESSION: &str = "role:session";
 
-/// What binds one client, action and subject.
+/// The built-in restriction that applies to one client, action and subject.
 #[derive(Debug, Clone, Default)]
 pub(super) enum Confinement {
     #[default]
@@ -49,13 +49,15 @@ impl Confinement {
     }
 }
 
-/// A restore can leave an administrator of the new cluster in a tenant's group, and must not lock it out.
+/// The tenants that confine a principal. None confines an administrator: a restore can leave one in a tenant's group,
+/// and must not lock it out.
 pub(super) fn tenants_of(asker: &Asker) -> impl Iterator<Item = Tenant> {
     let is_administrator = asker.grants.iter().any(|grant| grant.role == Role::Admin);
     Tenant::of_groups(&asker.groups).filter(move |_| !is_administrator)
 }
 
-/// Whether it has logged in, and so is permitted only by roles and by policies that name one of its groups.
+/// Whether a principal has logged in under a login role, and so is permitted only by roles and by policies that name
+/// one of its groups.
 pub(super) fn is_login(asker: &Asker) -> bool {
     asker.groups.iter().any(|group| group.as_str().starts_with(LOGIN_GROUP_PREFIX))
 }
@@ -64,7 +66,8 @@ fn is_session(asker: &Asker) -> bool {
     asker.groups.iter().any(|group| group.as_str() == SESSIONS_GROUP)
 }
 
-/// The client that has opened a session for itself. Policies see that client, or opening one would change its rights.
+/// For a session that a client opened for itself: that client. Policies see the client, since opening a session would
+/// otherwise change its rights.
 pub(super) fn owning_client(asker: &Asker) -> Option<Asker> {
     if !is_session(asker) || is_login(asker) {
         return None;

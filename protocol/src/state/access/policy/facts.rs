@@ -23,11 +23,11 @@ use crate::state::rules::Rules;
 /// The principal of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Asker {
-    /// The client.
+    /// The client's name.
     pub name: Name,
-    /// Its groups.
+    /// The principal's groups.
     pub groups: BTreeSet<Name>,
-    /// Its roles.
+    /// The principal's roles.
     pub grants: BTreeSet<Grant>,
 }
 
@@ -40,8 +40,8 @@ impl Asker {
         Ok(Rights::of(tables, client)?.asker)
     }
 
-    /// Any subject of a login role. Policies see the role's name and never the subject, which somebody outside may have
-    /// chosen.
+    /// The principal that stands for every subject of a login role. Policies see the role's name and never the subject,
+    /// which an outsider may have chosen.
     pub(crate) fn of_login_role(role: &LoginRole) -> Self {
         let name = login_group(&role.name);
         let mut groups = role.groups.clone();
@@ -79,7 +79,7 @@ impl KeyFacts {
         Self::of_version(tables, key, &version)
     }
 
-    /// Like [`Self::with`], under the name of the key's parent if it has one.
+    /// The facts of a key at a given version, under the name of the key's parent if it has one.
     ///
     /// # Errors
     /// [`StoreFault`] when the parent cannot be read.
@@ -88,7 +88,8 @@ impl KeyFacts {
         Self::with(key, version).under(tables, parent)
     }
 
-    /// The same facts under the name of a parent.
+    /// Replaces the key's name with that of `parent`, on which access is decided. State versions without tenants keep
+    /// the key's own name.
     pub(crate) fn under(self, tables: &impl Tables, parent: Option<KeyId>) -> Result<Self, StoreFault> {
         let Some(parent) = parent else { return Ok(self) };
         if !Rules::in_force(tables)?.has_tenants {
@@ -181,7 +182,7 @@ pub struct Circumstances<'a> {
     pub messages: usize,
     /// Attributes of the request.
     pub attributes: &'a BTreeMap<String, String>,
-    /// Whether a second credential of the client signed it too.
+    /// Whether a second credential of the client also signed the request.
     pub with_factor: bool,
 }
 
@@ -195,7 +196,7 @@ impl<'a> Circumstances<'a> {
         Self { time_ms, payload, messages, attributes, with_factor: false }
     }
 
-    /// Like [`Self::of`], with a second factor if one of `credentials` signed the request.
+    /// The circumstances of a request at a state time, with a second factor if one of `credentials` signed the request.
     #[must_use]
     pub fn of_request(request: &'a VerifiedRequest<impl AsCommand>, credentials: &Credentials, time_ms: u64) -> Self {
         Self { with_factor: request.is_confirmed_by(credentials), ..Self::of(request.body(), time_ms) }

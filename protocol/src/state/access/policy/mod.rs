@@ -168,7 +168,7 @@ const SETS: usize = 8;
 /// A state version, and the digest of the stored policies if there are any.
 type CacheKey = (u32, Option<Digest>);
 
-/// Compiling is a pure function of the key, so the cache never changes a decision.
+/// The cache of compiled policy sets. Compiling is a pure function of the key, so the cache never changes a decision.
 static COMPILED: Mutex<VecDeque<(CacheKey, Arc<Policies>)>> = Mutex::new(VecDeque::new());
 
 impl Policies {
@@ -185,7 +185,8 @@ impl Policies {
         if let Some((_, known)) = sets().iter().find(|(of, _)| *of == key) {
             return Ok(Arc::clone(known));
         }
-        // The tables may change meanwhile. The roles alone must never be cached together with a stored policy.
+        // Read no policies unless the key has their digest: the tables may have changed since, and the key for the
+        // built-in roles alone must never map to stored policies.
         let records = if key.1.is_some() { policies::all(tables)? } else { Vec::new() };
         let policies = Arc::new(Self::compile(rules, &records)?);
         let mut sets = sets();
@@ -213,7 +214,7 @@ impl Policies {
         Ok(Self { dialect, statements, has_tenants: rules.has_tenants })
     }
 
-    /// The groups that approval rules name, those of the built-in rules too.
+    /// The groups that approval rules name, including the built-in rules.
     pub fn approving_groups(&self) -> impl Iterator<Item = &Name> {
         self.statements.iter().filter_map(cedar::Statement::approval).map(|approval| &approval.group)
     }
@@ -244,7 +245,8 @@ impl Policies {
         confinement::tenants_of(asker).next().filter(|_| self.has_tenants)
     }
 
-    /// Like [`Policies::case`], for a client that also has these roles on the subject.
+    /// Prepares the decision for a client, an action and a subject, where the client also has the data roles `roles` on
+    /// the subject.
     ///
     /// # Errors
     /// [`StoreFault`] when the Cedar schema, entities or policy set cannot be built.
@@ -302,17 +304,18 @@ pub struct Case {
 }
 
 impl Case {
-    /// The same case, forbidden because it reaches outside the client's tenant.
+    /// Marks the case as forbidden, because it reaches outside the client's tenant.
     pub(crate) fn outside_tenant(self) -> Self {
         Self { confinement: Confinement::Forbidden(confinement::TENANT), ..self }
     }
 
-    /// The same case without the built-in rules for tenants and sessions.
+    /// Lifts the built-in rules for tenants and sessions from the case.
     pub(crate) fn unconfined(self) -> Self {
         Self { confinement: Confinement::Free, ..self }
     }
 
-    /// A confined client learns nothing else, such as the policies that apply to another tenant's key.
+    /// Applies the built-in confinement, and evaluates `findings` only if that allows the request. So a confined client
+    /// does not learn which policies apply to another tenant's key.
     fn confine(&self, path: Option<&str>, findings: impl FnOnce() -> Findings) -> Findings {
         match self.confinement.forbids(path) {
             Some(rule) => Findings { forbids: BTreeSet::from([rule.to_owned()]), ..Findings::default() },
@@ -353,14 +356,14 @@ impl Case {
         self.decide_at(circumstances, None)
     }
 
-    /// Like [`Self::decide`], with the path of the secret or derived key that the action is about.
+    /// Decides a request about the secret or derived key at `path`.
     #[must_use]
     pub fn decide_at(&self, circumstances: &Circumstances<'_>, path: Option<&str>) -> Decision {
         Decision::of(self.findings(circumstances, path), circumstances.with_factor)
     }
 
-    /// Like [`Self::decide`], but returns a refusal that lists the determining policies under `policies`. A request
-    /// that needs approvals is refused too.
+    /// Checks that a request is permitted outright: one that needs approvals is refused too. The refusal lists the
+    /// determining policies in the detail `policies`.
     ///
     /// # Errors
     /// `permission_denied`, or `second_factor_needed`.
@@ -372,12 +375,12 @@ impl Case {
     /// The approvals that the request needs. Empty if it is permitted outright.
     ///
     /// # Errors
-    /// As [`Self::check`].
+    /// `permission_denied`, or `second_factor_needed`.
     pub fn judge(&self, circumstances: &Circumstances<'_>) -> Result<BTreeSet<Approval>, Refusal> {
         self.judge_at(circumstances, None)
     }
 
-    /// Like [`Self::judge`], with the path of the secret or derived key that the action is about.
+    /// The approvals that a request about the secret or derived key at `path` needs, or its refusal.
     pub(crate) fn judge_at(
         &self,
         circumstances: &Circumstances<'_>,
@@ -386,7 +389,7 @@ impl Case {
         self.approvals_or_refusal(self.decide_at(circumstances, path), path)
     }
 
-    /// Like [`Self::judge`], as if a `permit` applied: only the `forbid`s count.
+    /// The approvals that a request needs, or its refusal, if only the `forbid`s count and no `permit` is required.
     pub(crate) fn judge_forbids(&self, circumstances: &Circumstances<'_>) -> Result<BTreeSet<Approval>, Refusal> {
         let mut findings = self.findings(circumstances, None);
         findings.permits.insert(BUILT_IN.to_owned());
@@ -421,7 +424,7 @@ impl Case {
         let key = key.as_ref().filter(|_| !is_about_secret(verb));
         let verb = path.map_or_else(|| verb.clone(), |path| format!("{verb} `{}`", path.escape_debug()));
         if policies.contains(confinement::TENANT) {
-            // Not the key's name, if the request had only its id.
+            // The key is not named, because the request may have contained only its id.
             return format!("client `{client}` may not {verb}: that is outside its tenant");
         }
         if policies.contains(confinement::SESSION) {
@@ -455,7 +458,7 @@ pub fn check(text: &str) -> Result<Result<BTreeSet<Approval>, Fault>, StoreFault
     check_under(NEWEST, text)
 }
 
-/// [`check`] against the schema of any state version.
+/// Validates a policy as [`check`] does, against the schema of the state version of `rules`.
 pub(crate) fn check_under(rules: &Rules, text: &str) -> Result<Result<BTreeSet<Approval>, Fault>, StoreFault> {
     if let Err(fault) = text::check_shape(text) {
         return Ok(Err(fault));

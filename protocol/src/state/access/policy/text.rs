@@ -21,7 +21,7 @@ pub struct Fault {
     pub line: usize,
     /// Column in characters, from 1.
     pub column: usize,
-    /// The message.
+    /// What is wrong with the policy.
     pub reason: String,
 }
 

@@ -1,7 +1,7 @@
-//! Tells whose access a removal or a replacement widens (`docs/spec/policy.md`).
+//! Determines whose access a removal or a replacement widens (`docs/spec/policy.md`).
 //!
-//! It compares rules, not decisions, so it holds for every key, secret and time. It names everybody who gains something,
-//! and may also name some who do not.
+//! The analysis compares rules, not decisions, so it holds for every key, secret and time. It names everybody who gains
+//! something, and may also name some who do not.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -36,7 +36,7 @@ impl From<&AccessState> for AccessRules {
     }
 }
 
-/// Somebody who has rights.
+/// A client or login role that has rights.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Grantee {
     /// A client, with the sessions that it opens for itself.
@@ -63,11 +63,11 @@ pub enum Gain {
     LessForbidden(Name),
     /// A `permit` of this policy may newly apply.
     MorePermitted(Name),
-    /// A role on a pattern.
+    /// The grantee gets a role on a pattern.
     Role {
         /// The name of the role.
         role: &'static str,
-        /// The keys or secrets that it covers.
+        /// The keys or secrets that the role covers.
         pattern: String,
     },
     /// A login role may accept credentials that it refused.
@@ -98,22 +98,22 @@ impl fmt::Display for Gain {
     }
 }
 
-/// Each gain, with those who have it.
+/// Each way in which access widens, with the grantees that gain by it.
 pub type Widened = BTreeMap<Gain, BTreeSet<Grantee>>;
 
 /// Whom a policy may apply to.
 #[derive(Debug, Clone, Default)]
 pub struct Reach {
-    /// Those within the scope of one of its `permit`s.
+    /// The grantees within the scope of one of the policy's `permit`s.
     pub permits: BTreeSet<Grantee>,
-    /// Those within the scope of one of its `forbid`s.
+    /// The grantees within the scope of one of the policy's `forbid`s.
     pub forbids: BTreeSet<Grantee>,
 }
 
 /// A grantee as policies see it.
 struct Principal {
     asker: Asker,
-    /// Its roles, each with a pattern.
+    /// The grantee's roles, each with its pattern.
     roles: BTreeSet<(&'static str, String)>,
 }
 
@@ -124,7 +124,7 @@ impl Principal {
         Self { roles: on_keys.chain(on_data).collect(), asker }
     }
 
-    /// The groups that it is in and `other` is not, and the roles that it has on a pattern and `other` has not.
+    /// The groups and roles that this principal has and `other` lacks. A role on a different pattern counts as lacking.
     fn memberships_beyond(&self, other: Option<&Self>) -> BTreeSet<Membership> {
         let groups =
             self.asker.groups.iter().filter(|group| other.is_none_or(|other| !other.asker.groups.contains(*group)));
@@ -134,7 +134,7 @@ impl Principal {
             .collect()
     }
 
-    /// Those of some statements whose scope includes it.
+    /// The statements whose scope includes this principal.
     fn within<'a>(&self, statements: &'a [StatementEffect]) -> Vec<&'a StatementEffect> {
         let is_login = confinement::is_login(&self.asker);
         let mut memberships = self.memberships_beyond(None);
@@ -149,7 +149,7 @@ struct PolicyChange<'a> {
     name: &'a Name,
     before: Vec<StatementEffect>,
     after: Vec<StatementEffect>,
-    /// Whether its text differs.
+    /// Whether the policy's text differs.
     is_changed: bool,
 }
 
@@ -182,7 +182,8 @@ impl AccessRules {
         Self::default().after(command).is_some()
     }
 
-    /// Whose access a command widens by removing or replacing something. What it plainly adds is not listed.
+    /// Whose access a command widens by removing or replacing something. Rights that the command adds explicitly are
+    /// not listed.
     ///
     /// # Errors
     /// [`StoreFault`] when a policy is invalid.
@@ -252,7 +253,7 @@ impl AccessRules {
         Some(after)
     }
 
-    /// Compares the grantees that exist here with what becomes of them, under the named policies.
+    /// Compares each grantee's access before and in `after`, under the policies in `named`.
     fn compare(&self, after: &Self, named: BTreeSet<&Name>) -> Result<Widened, StoreFault> {
         let mut policies = Vec::new();
         for name in named {
@@ -340,8 +341,8 @@ pub fn only_requires_approvals(text: &str) -> bool {
     matches!(compiled, Ok(Ok(statements)) if statements.iter().all(|statement| statement.approval().is_some()))
 }
 
-/// The first stored policy with a `permit` whose scope includes a principal. This decides entries, so its answers are part of
-/// the state version.
+/// The first stored policy with a `permit` whose scope includes a principal. `apply` depends on the answer, so it must
+/// not change within a state version.
 pub(crate) fn permitting_policy(tables: &impl Tables, rights: &Rights) -> Result<Option<String>, StoreFault> {
     let principal = Principal::new(rights.asker.clone(), &rights.data_grants);
     // The compiled set is cached, which matters when many clients leave a tenant in one change.

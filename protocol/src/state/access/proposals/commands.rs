@@ -17,7 +17,7 @@ impl Handler for ApprovalCommand {
                 tables.put(schema::justification(proposal), text);
                 Ok(Change::ProposalJustified)
             }
-            // Only votes are worth keeping, and the last approval stores those.
+            // Nothing is stored here. The votes are stored when the last approval executes the proposal.
             Self::PlanReplacement(replacement) => {
                 replacements::check(tables, replacement).map(|()| Change::ReplacementPlanned)
             }

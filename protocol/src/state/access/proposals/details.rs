@@ -1,4 +1,4 @@
-//! What a [`ProposalView`](super::ProposalView) has no room for, such as the justification.
+//! The facts about a proposal that the released [`ProposalView`](super::ProposalView) lacks, such as the justification.
 
 use std::collections::BTreeMap;
 
@@ -15,16 +15,17 @@ use crate::state::{Stop, refuse};
 /// Further facts about a proposal, as one client sees it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ProposalDetails {
-    /// Why it was made, in the requester's words.
+    /// Why the proposal was made, in the requester's words.
     pub justification: Option<String>,
-    /// Whether it waits, this client's vote would count, and it has cast none.
+    /// Whether the proposal is pending, this client's vote would count, and the client has not voted.
     pub awaits_vote: bool,
-    /// Whether its requester is suspended now.
+    /// Whether the proposal's requester is suspended now.
     pub is_requester_suspended: bool,
 }
 crate::wire_struct!(ProposalDetails { justification, awaits_vote, is_requester_suspended });
 
-/// Checks that a client may justify a proposal. It may do so once, so that all approvers read the same text.
+/// Checks that a client may add a justification to a proposal. Only one is accepted, so that all approvers read the
+/// same text.
 pub(crate) fn admit_justification(
     tables: &impl Tables,
     time_ms: u64,
@@ -32,7 +33,7 @@ pub(crate) fn admit_justification(
     proposal: &Digest,
 ) -> Result<(), Stop> {
     let record = stored(tables, client, proposal)?;
-    // Not even its broker may speak for a session.
+    // Only the requester itself may justify, not even the broker of its session.
     if identities::current(tables, &record.client)? != client.key {
         return refuse(ErrorCode::PermissionDenied, format!("client `{}` did not ask for this", client.name));
     }
@@ -44,7 +45,7 @@ pub(crate) fn admit_justification(
     Ok(())
 }
 
-/// Removes the justification of a proposal that is evicted. Without one, it writes nothing.
+/// Removes the justification of an evicted proposal. Writes nothing if there is none.
 pub(super) fn forget(tables: &mut Transaction<'_>, proposal: &Digest) -> Result<(), StoreFault> {
     let row = schema::justification(proposal);
     if tables.get(&row)?.is_some() {

@@ -25,12 +25,12 @@ use crate::state::records::{self, VersionRecord};
 use crate::state::rules::Rules;
 use crate::state::{Stop, key_of, members, refuse, select_versions};
 
-/// A replacement that was approved.
+/// An approved replacement of a node.
 pub(crate) struct Approved {
     replacement: Replacement,
-    /// When its votes stop counting: state time, milliseconds since 1970.
+    /// When the votes stop counting: state time, milliseconds since 1970.
     pub(crate) until_ms: u64,
-    /// Its proposal, with the requester and the votes.
+    /// The executed proposal, with the requester and the votes.
     proposal: ProposalRecord,
 }
 crate::wire_struct!(Approved { replacement, until_ms, proposal });
@@ -39,7 +39,7 @@ fn all(tables: &impl Tables) -> Result<Vec<Approved>, StoreFault> {
     rows(tables, schema::APPROVED_REPLACEMENTS).map(|row| Ok(decode(&row?.1)?)).collect()
 }
 
-/// Refuses a replacement that could neither begin nor go on, or that describes a member falsely to the approvers.
+/// Refuses a replacement that can neither begin nor continue, or that misdescribes an existing member to the approvers.
 pub(super) fn check(tables: &impl Tables, replacement: &Replacement) -> Result<(), Stop> {
     let Replacement { old, id, member, store, .. } = replacement;
     let membership = members::membership(tables)?;
@@ -52,7 +52,8 @@ pub(super) fn check(tables: &impl Tables, replacement: &Replacement) -> Result<(
     Ok(())
 }
 
-/// Keeps the votes of an executed proposal, if it plans a replacement. They supersede those for the same node.
+/// Stores the votes of an executed proposal, if it plans a replacement. They supersede earlier votes on replacing the
+/// same node.
 pub(super) fn remember(
     tables: &mut Transaction<'_>,
     time_ms: u64,
@@ -102,7 +103,8 @@ pub(crate) fn is_approved_step(
     })
 }
 
-/// The requester's own replacements whose votes, as they count now, meet these approvals.
+/// The requester's own approved replacements whose votes, counted under the current groups, meet the approvals
+/// `needed`.
 fn approved_for(
     tables: &impl Tables,
     cx: &Execution<'_>,
@@ -110,7 +112,7 @@ fn approved_for(
 ) -> Result<Vec<Replacement>, StoreFault> {
     let mut replacements = Vec::new();
     for Approved { replacement, until_ms, proposal } in all(tables)? {
-        // A rule's `within` counts from the proposal, as it would for a step's own.
+        // A rule's `within` counts from the replacement's proposal, as it would from a step's own proposal.
         let deadlines = needed.iter().filter_map(|approval| approval.within_ms);
         let until_ms =
             deadlines.map(|within_ms| proposal.proposed_ms.saturating_add(within_ms)).fold(until_ms, u64::min);
@@ -122,7 +124,7 @@ fn approved_for(
     Ok(replacements)
 }
 
-/// Whether both have the same two nodes. The new node's addresses may have changed since it joined.
+/// Whether two replacements have the same old and new node. The new node's addresses may have changed since it joined.
 fn is_same(one: &Replacement, other: &Replacement) -> bool {
     (one.old, one.id, one.member.key) == (other.old, other.id, other.member.key)
 }

@@ -21,21 +21,21 @@ pub struct ProposalView {
     pub request: SignedRequest,
     /// The requester, or `None` if that client was removed.
     pub client: Option<Name>,
-    /// Name of the key that it is about.
+    /// Name of the key that the proposal is about.
     pub key: Option<Name>,
-    /// When it was proposed, milliseconds since 1970.
+    /// When the proposal was made, milliseconds since 1970.
     pub proposed_ms: u64,
-    /// Until when it can be approved, milliseconds since 1970.
+    /// Until when the proposal can be approved, milliseconds since 1970.
     pub expires_ms: u64,
-    /// Its state.
+    /// The proposal's state.
     pub state: ProposalState,
-    /// The approvals that it requires, all of which must be given.
+    /// The approvals that the proposal requires, all of which must be given.
     pub approvals: BTreeSet<Approval>,
     /// The number of approvals still needed from each group. Empty unless it is pending.
     pub missing: BTreeMap<Name, u8>,
-    /// Who approved it.
+    /// Who approved the proposal.
     pub approved: BTreeSet<Name>,
-    /// Who rejected it.
+    /// Who rejected the proposal.
     pub rejected: BTreeSet<Name>,
 }
 crate::wire_struct!(ProposalView {
@@ -51,11 +51,11 @@ crate::wire_struct!(ProposalView {
     rejected,
 });
 
-/// A proposal that something else waits for.
+/// A pending proposal that blocks another operation, such as a key's backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AwaitedApproval {
-    /// Its digest.
+    /// The proposal's digest.
     pub proposal: Digest,
     /// The number of approvals still needed from each group.
     pub missing: BTreeMap<Name, u8>,
@@ -71,7 +71,8 @@ impl AwaitedApproval {
     }
 }
 
-/// The waiting proposals whose requesters still exist, by what `about` says of their commands.
+/// The pending proposals whose requesters still exist, keyed by what `about` returns for their commands. A proposal for
+/// which it returns `None` is left out.
 pub(crate) fn awaited<K: Ord>(
     tables: &impl Tables,
     about: impl Fn(Command) -> Option<K>,

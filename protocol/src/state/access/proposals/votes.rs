@@ -15,19 +15,20 @@ use crate::state::access::suspensions;
 use crate::state::keys::ceremonies;
 use crate::state::records;
 
-/// A client's part in one proposal. The default has none.
+/// A client's eligibility to vote on one proposal. The default is not eligible.
 #[derive(Default)]
 pub(super) struct Voter {
-    /// The groups through which it votes.
+    /// The groups through which the client votes.
     groups: BTreeSet<Name>,
     is_requester: bool,
     is_suspended: bool,
-    /// Whether the proposal [is left to consent](awaits_second_person), and this client can give that.
+    /// Whether the proposal [awaits a second person](awaits_second_person), and this client can be that person.
     pub(super) may_be_second_person: bool,
 }
 
 impl Voter {
-    /// A removed client and a session have no part. A tenant's client has one only if the proposal is about that tenant.
+    /// The eligibility of the client with identity `key`. Removed clients and sessions cannot vote. A tenant's client
+    /// can vote only on a proposal about that tenant.
     pub(super) fn of(tables: &impl Tables, key: &PublicKey, record: &ProposalRecord) -> Result<Self, StoreFault> {
         // The votes of a former identity would let one client count twice.
         let Some(client) = records::client_of(tables, key)?.filter(|now| now.key == *key) else {
@@ -50,12 +51,12 @@ impl Voter {
         })
     }
 
-    /// Whether its vote counts towards a rule.
+    /// Whether the client's vote counts towards an approval rule.
     pub(super) fn counts_for(&self, approval: &Approval) -> bool {
         self.groups.contains(&approval.group) && (approval.requester_counts || !self.is_requester)
     }
 
-    /// Whether its vote counts towards any rule of a proposal, or as its consent.
+    /// Whether the client's vote counts towards any rule of a proposal, or as the second person.
     pub(super) fn counts(&self, record: &ProposalRecord) -> bool {
         self.may_be_second_person || record.approvals.iter().any(|approval| self.counts_for(approval))
     }
@@ -65,7 +66,7 @@ impl Voter {
         self.may_be_second_person || record.approvals.iter().any(|approval| self.groups.contains(&approval.group))
     }
 
-    /// Of a suspended client, only the approval of a remedy counts.
+    /// Whether a vote is counted at all. A suspended client's vote is, only if it approves a remedy.
     fn is_counted(&self, record: &ProposalRecord, vote: Voice) -> Result<bool, StoreFault> {
         Ok(!self.is_suspended || (vote != Voice::Against && record.is_remedy()?))
     }
@@ -128,8 +129,8 @@ pub(super) fn count(tables: &impl Tables, record: &mut ProposalRecord) -> Result
     Ok((yes, no))
 }
 
-/// Whether somebody other than a suspended requester has approved, after [`count`]. It is true if the requester is active:
-/// then a rule may let it approve alone.
+/// Whether somebody other than a suspended requester has approved. Call it after [`count`]. Always true for an active
+/// requester, whom a rule may allow to approve alone.
 pub(super) fn has_second_person(tables: &impl Tables, record: &ProposalRecord) -> Result<bool, StoreFault> {
     let Some(requester) = records::client_of(tables, &record.client)? else { return Ok(true) };
     Ok(!suspensions::is_suspended(tables, &requester.name)?

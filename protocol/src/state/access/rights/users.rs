@@ -32,7 +32,8 @@ pub struct KeyUser {
 }
 crate::wire_struct!(KeyUser { label, uses });
 
-/// Those who may use a key directly, in a request without attributes. Roles on secrets are not considered.
+/// The clients and login roles that may use a key directly, in a request without attributes. Roles on secrets are not
+/// considered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct KeyUsers {
@@ -43,6 +44,7 @@ pub struct KeyUsers {
 }
 crate::wire_struct!(KeyUsers { users, is_complete });
 
+/// The policy actions that use a key with this purpose.
 const fn uses(purpose: KeyPurpose) -> &'static [&'static str] {
     match purpose {
         KeyPurpose::Sign => &["sign"],

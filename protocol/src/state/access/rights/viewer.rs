@@ -42,7 +42,7 @@ impl<'a> Viewer<'a> {
         Ok(Self { cluster: cluster.name, principal: Principal::of(tables, client)?, circumstances })
     }
 
-    /// Whether it may see a key.
+    /// Whether the client may see a key.
     ///
     /// # Errors
     /// [`StoreFault`] when the store fails.
@@ -50,7 +50,7 @@ impl<'a> Viewer<'a> {
         self.may("show key", &Subject::Key(key))
     }
 
-    /// Whether it certainly sees every key.
+    /// Whether the client certainly sees every key.
     ///
     /// # Errors
     /// [`StoreFault`] when the store fails.
@@ -58,7 +58,8 @@ impl<'a> Viewer<'a> {
         Ok(!self.principal.policies.may_hide_keys(&self.principal.asker)?)
     }
 
-    /// Whether it may sign with a key, at once or with approvals or a second factor. Advisory: the holders decide.
+    /// Whether the client may sign with a key, at once or with approvals or a second factor. Advisory: the holders
+    /// decide.
     ///
     /// # Errors
     /// [`StoreFault`] when the store fails.
@@ -69,8 +70,8 @@ impl<'a> Viewer<'a> {
         Ok(decision.is_attainable() && key.name.as_str() != LOG_KEY && !key.id.purpose().protects_data())
     }
 
-    /// Returns a predicate for whether it may see a secret's existence and history. Policies are prepared once for each
-    /// key and set of roles.
+    /// Returns a predicate for whether the client may see a secret's existence and history. Policies are prepared once
+    /// for each key and set of roles.
     pub(crate) fn sees_secrets(&self, tables: &impl Tables) -> impl FnMut(&SecretRecord) -> Result<bool, StoreFault> {
         let Principal { asker, grants, policies } = &self.principal;
         let mut keys = BTreeMap::new();
@@ -96,7 +97,7 @@ impl<'a> Viewer<'a> {
         }
     }
 
-    /// Whether it may read the nodes' records of other clients' requests.
+    /// Whether the client may read the nodes' records of other clients' requests.
     ///
     /// # Errors
     /// [`StoreFault`] when the store fails.
@@ -104,7 +105,7 @@ impl<'a> Viewer<'a> {
         self.may(EXPLAIN_ANY, &Subject::Cluster(self.cluster.clone()))
     }
 
-    /// Whether it may read the nodes' self-checks.
+    /// Whether the client may read the nodes' self-checks.
     ///
     /// # Errors
     /// [`StoreFault`] when the store fails.
@@ -112,18 +113,20 @@ impl<'a> Viewer<'a> {
         self.may("examine nodes", &Subject::Cluster(self.cluster.clone()))
     }
 
-    /// Whether it may take an action on a key or a secret that need not exist, at once or with approvals. Advisory.
+    /// Whether the client may take an action on a key or a secret that need not exist, at once or with approvals.
+    /// Advisory.
     pub(crate) fn is_permitted(&self, tables: &impl Tables, verb: &str, target: &str) -> Result<bool, StoreFault> {
         Ok(self.judge(tables, verb, target)?.is_ok())
     }
 
-    /// Checks that it may take such an action at a time, without approvals or a second factor. An agent then takes it
-    /// on its behalf.
+    /// Checks that the client may take an action on a key or a secret at `time_ms`, without approvals or a second
+    /// factor. An agent then takes the action on the client's behalf.
     pub(crate) fn authorise(self, tables: &impl Tables, verb: &str, target: &str, time_ms: u64) -> Result<(), Stop> {
         Ok(self.authorise_apart_from_approvals(tables, verb, target, time_ms)??)
     }
 
-    /// The same. The inner result is the refusal if only approvals are missing.
+    /// Checks an action on a key or a secret as [`Self::authorise`] does, but returns the refusal as the inner error if
+    /// only approvals are missing.
     pub(crate) fn authorise_apart_from_approvals(
         mut self,
         tables: &impl Tables,
@@ -164,23 +167,24 @@ impl<'a> Viewer<'a> {
         Ok(case.judge_at(&self.circumstances, path.as_ref().map(SecretPath::as_str)))
     }
 
-    /// What the rows of the keys that it can see start with, in the index of names. A page's cursor reveals a name.
+    /// The row prefix, in the index of key names, to which the client's listings are confined. Scanning beyond it would
+    /// reveal another tenant's names through a page's cursor.
     pub(crate) fn key_names(&self) -> Vec<u8> {
         let tenant = self.principal.policies.confining(&self.principal.asker);
         [schema::KEY_NAMES, tenant.map(|tenant| format!("{tenant}/")).unwrap_or_default().as_bytes()].concat()
     }
 
-    /// Whether it may list clients, and so login roles and sessions.
+    /// Whether the client may list clients, and so login roles and sessions.
     pub(crate) fn lists_clients(&self) -> Result<bool, StoreFault> {
         self.may("list clients", &Subject::Cluster(self.cluster.clone()))
     }
 
-    /// Whether it may collect backups.
+    /// Whether the client may collect backups.
     pub(crate) fn reads_backups(&self) -> Result<bool, StoreFault> {
         self.may("read backup", &Subject::Cluster(self.cluster.clone()))
     }
 
-    /// Whether it may read the audit log.
+    /// Whether the client may read the audit log.
     ///
     /// # Errors
     /// [`StoreFault`] when the store fails.

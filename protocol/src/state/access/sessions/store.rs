@@ -11,14 +11,14 @@ use crate::state::access::principals::{self, Owner, PrincipalRecord};
 use crate::state::counters::{add, counter};
 use crate::state::{Stop, refuse};
 
-/// Who vouches for a session.
+/// Who opened a session, and so what its validity depends on.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Origin {
     /// The broker that checked a login.
     Broker(PublicKey),
-    /// The session that opened it.
+    /// The parent session.
     Parent(PublicKey),
-    /// The client that owns it.
+    /// The client that owns the session.
     Owner,
 }
 crate::wire_enum!(Origin { 1 => Broker(identity), 2 => Parent(identity), 3 => Owner });
@@ -31,10 +31,10 @@ pub(crate) struct SessionRecord {
     pub(crate) origin: Origin,
     pub(crate) opened_index: u64,
     pub(crate) opened_ms: u64,
-    /// The lifetime that it was opened with, in milliseconds.
+    /// The lifetime that the session was opened with, in milliseconds.
     pub(crate) ttl_ms: u64,
     pub(crate) expires_ms: u64,
-    /// No renewal reaches beyond this.
+    /// The latest time to which the session can be renewed.
     pub(crate) limit_ms: u64,
 }
 crate::wire_struct!(SessionRecord {
@@ -69,7 +69,7 @@ impl Expiring {
         schema::session_count(self.table(), "")
     }
 
-    /// The rows that expire first, each with its time.
+    /// The first `limit` rows of this table to expire, each with its expiry time.
     fn earliest(self, tables: &impl Tables, limit: usize) -> Result<Vec<(u64, PublicKey)>, StoreFault> {
         let prefix = [schema::SESSION_EXPIRIES, self.table()].concat();
         let parse =
@@ -78,6 +78,7 @@ impl Expiring {
     }
 }
 
+/// Adds a row to the index of expiries, and counts it.
 pub(crate) fn schedule(
     tables: &mut Transaction<'_>,
     kind: Expiring,
@@ -88,6 +89,7 @@ pub(crate) fn schedule(
     add(tables, kind.count(), 1)
 }
 
+/// Removes a row from the index of expiries, and from the count.
 pub(crate) fn unschedule(
     tables: &mut Transaction<'_>,
     kind: Expiring,
@@ -111,7 +113,7 @@ fn role_count(owner: &Owner) -> Option<Vec<u8>> {
     }
 }
 
-/// The quota that leaves no room for another session of a principal, and whose it is.
+/// The first quota that leaves no room for another session of a principal: its holder in words, and its size.
 pub(super) fn full_quota(
     tables: &impl Tables,
     id: &PublicKey,
@@ -157,8 +159,8 @@ pub(super) fn extend(tables: &mut Transaction<'_>, session: SessionRecord, expir
     schedule(tables, Expiring::Session, expires_ms, &session.identity)
 }
 
-/// Writes a role's longest lifetime into those of its sessions that were opened with a longer one. Children are bound by
-/// their ancestors.
+/// Lowers the renewal limit of a login role's sessions to `max_ttl_ms` after their opening. Child sessions need no
+/// change, being bound by their ancestors.
 pub(crate) fn cap_lifetimes(tables: &mut Transaction<'_>, role: &Name, max_ttl_ms: u64) -> Result<(), StoreFault> {
     for session in all(tables)? {
         let limit_ms = session.opened_ms.saturating_add(max_ttl_ms);
@@ -205,13 +207,13 @@ pub(crate) fn remember(
     schedule(tables, Expiring::Ended, time_ms.saturating_add(limits::ENDED_SESSION_MS), key)
 }
 
-/// Removes a few expired rows, so that no entry is slow. It writes nothing in a cluster that has no sessions.
+/// Removes a few expired rows, so that no entry is slow. Writes nothing in a cluster that has no sessions.
 pub(crate) fn sweep(tables: &mut Transaction<'_>, time_ms: u64) -> Result<(), StoreFault> {
     for kind in [Expiring::Session, Expiring::Principal, Expiring::Ended] {
         if counter(tables, &kind.count())? == 0 || kind.earliest(tables, 1)?.iter().all(|(at_ms, _)| *at_ms > time_ms) {
             continue;
         }
-        // More than an entry can add.
+        // The batch is larger than what one entry can add, so the sweep keeps up.
         for (at_ms, key) in kind.earliest(tables, limits::LOGINS_PER_REQUEST + limits::FORGET_PER_ENTRY)? {
             if at_ms <= time_ms {
                 expire(tables, kind, at_ms, &key, time_ms)?;

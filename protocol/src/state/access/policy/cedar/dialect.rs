@@ -14,7 +14,7 @@ use crate::command::request::{DataRole, Role};
 
 /// The id of the only `Request` entity: the request being decided.
 const THIS: &str = "this";
-/// Where a schema begins to list the attributes of a key.
+/// The text in a schema after which the attributes of a key are listed.
 const KEY_ENTITY: &str = "entity Key = {";
 
 /// A schema, compiled on first use, and the roles that go with it.
@@ -32,13 +32,14 @@ impl Dialect {
         Self { schema, roles, has_origin: false, compiled: OnceLock::new() }
     }
 
-    /// Gives keys the attribute `origin`. A schema cannot add to an entity that an earlier part of it declares.
+    /// Gives keys the attribute `origin`. It is patched into the text, because a later part of a schema cannot extend
+    /// an entity that an earlier part declares.
     pub(crate) const fn with_origin(mut self) -> Self {
         self.has_origin = true;
         self
     }
 
-    /// Fails only if a built-in schema is invalid, which tests rule out.
+    /// The compiled schema. Fails only if a built-in schema is invalid, which tests rule out.
     pub(super) fn language(&self) -> Result<&Language, StoreFault> {
         let compiled = self.compiled.get_or_init(|| {
             let origin = if self.has_origin { " origin: String," } else { "" };

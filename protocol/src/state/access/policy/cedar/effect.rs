@@ -1,4 +1,4 @@
-//! What can be told from the text of a statement: whom it may concern, and which groups and roles make it apply.
+//! Static analysis of a statement: whom it may concern, and which groups and roles make it apply.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +25,7 @@ impl Membership {
         }
     }
 
-    /// From `{"type": …, "id": …}` in Cedar's JSON syntax.
+    /// Parses an entity in Cedar's JSON syntax, `{"type": …, "id": …}`.
     fn of(entity: &Value) -> Option<Self> {
         Self::new(entity.get("type")?.as_str()?, entity.get("id")?.as_str()?)
     }
@@ -36,15 +36,15 @@ impl Membership {
     }
 }
 
-/// A statement, prepared for comparing it with another, or one principal's memberships with others.
+/// A statement, analysed so that it can be compared with another, and tested against a change of memberships.
 #[derive(Clone)]
 pub(crate) struct Effect {
     statement: Statement,
-    /// Its syntax tree, without annotations.
+    /// The statement's syntax tree, without annotations.
     tree: Value,
-    /// Being in one of these may make it apply.
+    /// The memberships whose presence may make the statement apply.
     applies_in: BTreeSet<Membership>,
-    /// Not being in one of these may make it apply.
+    /// The memberships whose absence may make the statement apply.
     applies_outside: BTreeSet<Membership>,
 }
 
@@ -76,7 +76,7 @@ impl Effect {
         }
     }
 
-    /// Within any other expression, a membership may work either way.
+    /// Visits an expression whose logic is not analysed. Each membership in it counts in both directions.
     fn visit_opaque(&mut self, expression: &Value) {
         match expression {
             _ if let Some(membership) = Membership::of(expression) => {
@@ -93,7 +93,7 @@ impl Effect {
         self.statement.policy.effect() == cedar_policy::Effect::Forbid
     }
 
-    /// Whether its scope includes a principal, on some resource.
+    /// Whether the statement's scope includes a principal, on some resource.
     pub(crate) fn may_concern(&self, name: &Name, memberships: &BTreeSet<Membership>, is_login: bool) -> bool {
         let is_in_scope = match &self.statement.principal {
             PrincipalConstraint::Any | PrincipalConstraint::Is(_) => true,
@@ -104,12 +104,13 @@ impl Effect {
         is_in_scope && (!is_login || self.statement.applies_to_logins())
     }
 
-    /// Whether it may newly apply to a principal that joins and leaves these.
+    /// Whether the statement may newly apply to a principal that gains the memberships `joined` and loses `left`.
     pub(crate) fn may_start_to_apply(&self, joined: &BTreeSet<Membership>, left: &BTreeSet<Membership>) -> bool {
         !self.applies_in.is_disjoint(joined) || !self.applies_outside.is_disjoint(left)
     }
 
-    /// Whether both decide every request alike. The schema matters, because a `permit` covers only its actions.
+    /// Whether two statements decide every request alike. The schema matters, because a `permit` covers only the
+    /// actions of its own schema.
     pub(crate) fn is_same_as(&self, other: &Self) -> bool {
         self.tree == other.tree
             && self.valid_waiver() == other.valid_waiver()
