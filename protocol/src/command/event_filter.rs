@@ -29,9 +29,10 @@ impl Filter {
                 let message = format!("there is no kind of event `{pattern}`; there are {}", known.join(", "));
                 Err(Refusal::new(ErrorCode::InvalidArgument, message))
             }
-            None if self.kinds.len() > KINDS.len() => {
-                Err(Refusal::new(ErrorCode::InvalidArgument, "a filter has each kind once"))
-            }
+            None if self.kinds.len() > KINDS.len() => Err(Refusal::new(
+                ErrorCode::InvalidArgument,
+                "the filter lists more kinds of event than exist: name each once",
+            )),
             None => Ok(()),
         }
     }

@@ -130,14 +130,16 @@ impl Membership {
 
     fn add(&mut self, rules: MembershipRules, id: NodeId, member: &Member) -> Result<(), Refusal> {
         if self.members.contains_key(&id) || self.departed.contains_key(&id) {
-            let message = format!("number {id} belongs or belonged to a node; no number is used twice");
+            let message = format!("number {id} belongs or belonged to a node, and node numbers are never reused");
             return refuse(ErrorCode::AlreadyExists, message);
         }
         let nodes = self.members.values().map(|other| &other.key).chain(self.departed.values());
         let operators = self.operators.values().filter(|_| rules.reserves_operator_identities);
         if nodes.chain(self.administrators.values()).chain(operators).any(|key| *key == member.key) {
-            let message =
-                format!("identity {} belongs or belonged to somebody; a new node makes a new one", member.key);
+            let message = format!(
+                "identity {} belongs or belonged to a node or client: a new node needs a new identity",
+                member.key
+            );
             return refuse(ErrorCode::AlreadyExists, message);
         }
         if self.members.values().any(|other| other.name == member.name) {
@@ -158,7 +160,7 @@ impl Membership {
 
     fn remove(&mut self, id: NodeId) -> Result<(), Refusal> {
         let Some(member) = self.members.remove(&id) else {
-            return refuse(ErrorCode::NotFound, format!("node {id} is no member"));
+            return refuse(ErrorCode::NotFound, format!("node {id} is not a member"));
         };
         self.departed.insert(id, member.key);
         Ok(())
@@ -167,7 +169,7 @@ impl Membership {
     fn relocate(&mut self, id: NodeId, peer_address: &str, client_address: &str) -> Result<(), Refusal> {
         self.check_addresses(id, peer_address, client_address)?;
         let Some(member) = self.members.get_mut(&id) else {
-            return refuse(ErrorCode::NotFound, format!("node {id} is no member"));
+            return refuse(ErrorCode::NotFound, format!("node {id} is not a member"));
         };
         if member.peer_address == peer_address && member.client_address == client_address {
             return refuse(ErrorCode::InvalidArgument, format!("`{}` has these addresses already", member.name));
@@ -270,11 +272,15 @@ pub enum ChainError {
 impl fmt::Display for ChainError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Version { expected, found } => write!(f, "a link makes version {found} where {expected} comes next"),
+            Self::Version { expected, found } => {
+                write!(f, "a link creates membership version {found}, but version {expected} comes next")
+            }
             Self::Request(refusal) => write!(f, "the request of a link does not verify: {}", refusal.message),
-            Self::Signer(key) => write!(f, "a link was signed by {key}, who had no right to it then"),
+            Self::Signer(key) => {
+                write!(f, "a link was signed by {key}, who was not allowed to make that change at the time")
+            }
             Self::Rule(refusal) => write!(f, "a link makes a change that is not allowed: {}", refusal.message),
-            Self::NoChange => f.write_str("the request of a link changes no membership"),
+            Self::NoChange => f.write_str("the request of a link does not change the membership"),
             Self::History => f.write_str("the change is not in the history under the head of its link"),
             Self::Heads => f.write_str("no majority of the voters from before a link signed its head"),
         }
@@ -476,7 +482,7 @@ impl JoinTicket {
             return Err(format!("the join ticket is for cluster {}, this is {}", self.cluster, genesis.cluster_id()));
         }
         let mut followed = Followed::genesis(genesis);
-        followed.take_all(self.links).map_err(|error| format!("the join ticket does not hold: {error}"))?;
+        followed.take_all(self.links).map_err(|error| format!("the join ticket does not verify: {error}"))?;
         if followed.version() != self.version {
             return Err("the join ticket does not lead to the version that it names".to_owned());
         }

@@ -159,7 +159,8 @@ impl Operation {
         }
     }
 
-    /// Whether the operation creates a ciphertext. That requires the active version, and counts against its use limit.
+    /// Whether the operation creates a ciphertext. That requires the active version, and counts against the version's
+    /// use limit.
     #[must_use]
     pub const fn encrypts(&self) -> bool {
         matches!(self, Self::Encrypt | Self::SealSecret(_))

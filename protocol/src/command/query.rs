@@ -92,7 +92,7 @@ crate::wire_enum!(Question {
 fn too_long() -> Refusal {
     Refusal::new(
         ErrorCode::InvalidArgument,
-        format!("a page has 1 to {} items, a filter short texts", limits::PAGE_ITEMS),
+        format!("a page has 1 to {} items, and a filter's client and action must not be too long", limits::PAGE_ITEMS),
     )
 }
 

@@ -248,7 +248,7 @@ crate::wire_struct!(RequestSignature { role, signer, signature });
 pub struct SignedRequest {
     /// The canonical body.
     pub body: Bytes,
-    /// Signatures over it.
+    /// The signatures over the body.
     pub signatures: Vec<RequestSignature>,
 }
 crate::wire_struct!(SignedRequest { body, signatures });
@@ -320,7 +320,7 @@ impl<A: AsCommand> VerifiedRequest<A> {
     /// # Errors
     /// `invalid_argument` if it asks for another command.
     pub fn narrow(&self) -> Result<VerifiedRequest, Refusal> {
-        let misrouted = || format!("`{}` does not go this way", self.body.properties().name);
+        let misrouted = || format!("`{}` cannot be sent through this call", self.body.properties().name);
         let body = self.body.narrow().ok_or_else(|| Refusal::new(ErrorCode::InvalidArgument, misrouted()))?;
         Ok(VerifiedRequest { body, digest: self.digest, new_key: self.new_key, factor: self.factor })
     }

@@ -135,7 +135,7 @@ impl Handler for Action {
                 snapshot.classes.extend(rules.clone().map(|rules| (*class, rules)));
                 format!("the rules of class `{class}` were changed")
             }
-            // Their outcomes state the new states of key versions.
+            // The restore takes the new states of key versions from these commands' outcomes.
             Self::RotateKey { .. }
             | Self::SuspendKey
             | Self::ResumeKey

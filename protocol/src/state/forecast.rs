@@ -74,7 +74,8 @@ impl Forecast {
         forecast
     }
 
-    /// What a request of a registered client needs. An atomic change of access must have all its edits in its last piece.
+    /// What a request of a registered client needs. An atomic change of access must have all its edits in its last
+    /// piece.
     ///
     /// # Errors
     /// The refusal by the roles, the policies or the state version.

@@ -45,7 +45,10 @@ impl<'a> Execution<'a> {
 
     /// The refusal of a command that does not belong in the log, such as a read.
     pub(crate) fn not_ordered<T>(&self) -> Result<T, Stop> {
-        refuse(ErrorCode::InvalidArgument, format!("`{}` is not ordered", self.body().action.name()))
+        refuse(
+            ErrorCode::InvalidArgument,
+            format!("`{}` cannot be committed to the log: it changes no replicated state", self.body().action.name()),
+        )
     }
 
     /// Makes the change that the request asks for.

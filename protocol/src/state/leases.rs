@@ -1,7 +1,8 @@
 //! Credential leases (`docs/spec/engines.md`): the database users that agents have created and must drop again.
 //!
-//! A lease has *ended* once it is revoked or expired, or its holder is gone. It stays in the table until an agent closes it.
-//! A restored lease has no holder, and does not expire until its mount is confirmed: in a drill, the original may have been renewed.
+//! A lease has *ended* once it is revoked or expired, or its holder is gone. It stays in the table until an agent
+//! closes it. A restored lease has no holder, and does not expire until its mount is confirmed: in a restore drill, the
+//! original lease may have been renewed.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -184,7 +184,10 @@ fn store(tables: &mut Transaction<'_>, mount: &Name, new: &[IssuedCertificate], 
     }
     let Some(Quota { bytes, first, .. }) = exceeded(tables, mount)? else { return Ok(()) };
     let owner = first.map_or_else(|| "the cluster".to_owned(), |first| format!("`{first}`"));
-    refuse(ErrorCode::TooLarge, format!("the stored certificates of {owner} have their limit of {} MiB", bytes >> 20))
+    refuse(
+        ErrorCode::TooLarge,
+        format!("the stored certificates of {owner} have reached their limit of {} MiB", bytes >> 20),
+    )
 }
 
 fn page(tables: &impl Tables, mount: &Name, after: &Bytes) -> Result<Vec<Bytes>, StoreFault> {

@@ -78,8 +78,8 @@ pub struct KeyRecord {
     pub latest: KeyVersion,
     /// The key's policy.
     pub policy: KeyPolicy,
-    /// If the maximum staleness was lowered: the key's highest earlier value in milliseconds, and the index of the
-    /// entry that lowered it.
+    /// If the maximum staleness was lowered: its highest earlier value in milliseconds, and the index of the entry that
+    /// lowered it.
     pub lowered: Option<(u32, u64)>,
     /// The key's scheduled actions.
     pub schedules: Schedules,
@@ -173,7 +173,7 @@ pub struct VersionRecord {
     pub refresh_ms: Option<u64>,
     /// When healing last began for each node, state time.
     pub healed: BTreeMap<NodeId, u64>,
-    /// When each node last withdrew a report that the version's share was missing, state time.
+    /// When each node last withdrew a report that its share was missing, state time.
     pub found: BTreeMap<NodeId, u64>,
     /// A destruction under way or done.
     pub destruction: Option<DestructionRecord>,

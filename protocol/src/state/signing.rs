@@ -26,7 +26,7 @@ impl Handler for SigningCommand {
             Self::SetEarlier(rule) => earlier::set_rule(tables, cx.cluster, &key_of(tables, cx.body().key)?, rule),
             Self::LiftBans(node) => {
                 if tables.get(&schema::member(node))?.is_none() {
-                    return refuse(ErrorCode::NotFound, format!("node {node} is no member of the cluster"));
+                    return refuse(ErrorCode::NotFound, format!("node {node} is not a member of the cluster"));
                 }
                 tables.put(schema::ban_lift(node), &cx.index);
                 Ok(Change::BansLifted)

@@ -92,8 +92,8 @@ pub struct ScheduledView {
     pub planned: Planned,
     /// The versions that the scheduled action applies to.
     pub version: VersionSelector,
-    /// The client that scheduled the scheduled action; `None` if that client was removed, in which case the action is
-    /// not executed.
+    /// The client that scheduled the action; `None` if that client was removed, in which case the action is not
+    /// executed.
     pub client: Option<Name>,
 }
 crate::wire_struct!(ScheduledView { number, at_ms, planned, version, client });

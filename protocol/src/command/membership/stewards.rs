@@ -30,7 +30,7 @@ impl Membership {
         }
         let nodes = self.members.iter().map(|(id, member)| (id, &member.key)).chain(&self.departed);
         if let Some((id, _)) = nodes.into_iter().find(|(_, other)| **other == key) {
-            let message = format!("identity {key} is or was that of node {id}; a client makes a new one");
+            let message = format!("identity {key} is or was that of node {id}: a client needs an identity of its own");
             return refuse(ErrorCode::AlreadyExists, message);
         }
         if list.len() >= limits::ADMINISTRATORS {

@@ -35,7 +35,7 @@ pub enum Action {
         tags: BTreeMap<String, String>,
         /// When versions expire, milliseconds since 1970.
         expires_ms: Option<u64>,
-        /// The key's key policy.
+        /// The key's policy.
         policy: KeyPolicy,
         /// The key ceremony, if the key is created in one.
         ceremony: Option<KeyCeremony>,

@@ -58,7 +58,7 @@ pub enum BackupCommand {
     Hold {
         /// The backup.
         backup: Digest,
-        /// A log index that the node first waits for, briefly.
+        /// The log index that the node briefly waits to apply before it pins the view.
         at_least: u64,
     },
     /// Reads a page of the snapshot from the view that the asked node holds.

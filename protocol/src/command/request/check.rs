@@ -80,7 +80,10 @@ fn check_key_and_messages(body: &RequestBody<impl AsCommand>, command: &Command)
     let may_name_version = body.key.is_some() && body.purpose != Purpose::Checkpoint;
     let names_version = may_name_version && matches!(body.version, VersionSelector::Number(_));
     if is_sign && body.version != VersionSelector::Active && !names_version {
-        return Err(Refusal::new(ErrorCode::Unsupported, "one version signs: the active one, or one that is named"));
+        return Err(Refusal::new(
+            ErrorCode::Unsupported,
+            "a signing request selects one version: the active one, or one by number",
+        ));
     }
     if command.names_key() != body.key.is_some() {
         let verb = if command.names_key() { "needs" } else { "takes no" };
@@ -100,7 +103,7 @@ pub(super) fn check_action(action: &Action) -> Result<(), Refusal> {
         Action::RotateKey { plan, .. } => plan.check(),
         Action::RefreshKey { absent } => check_absent(absent),
         Action::ReshareKey { plan, .. } if !plan.spares.is_empty() => {
-            invalid("shares are moved to the roster that is named: it has no spares".to_owned())
+            invalid("a resharing moves the shares to exactly the named roster: it takes no spares")
         }
         Action::ReshareKey { plan, absent } => {
             plan.check()?;
@@ -108,7 +111,7 @@ pub(super) fn check_action(action: &Action) -> Result<(), Refusal> {
         }
         Action::SetKeyPolicy { policy } => policy.check(),
         Action::ListOperations { after, .. } if !matches!(after.len(), 0 | 32) => {
-            invalid("a page of operations goes on after an operation's id".to_owned())
+            invalid("the cursor of a page of operations must be empty, or an operation's id")
         }
         Action::ListOperations { limit, .. } => check_page(*limit, ""),
         Action::RevokeKey { reason } | Action::ScheduleKey { planned: Planned::Revoke { reason }, .. }
@@ -130,7 +133,7 @@ pub(super) fn check_action(action: &Action) -> Result<(), Refusal> {
             invalid(format!("a policy has at most {} bytes", limits::POLICY_BYTES))
         }
         Action::AddToGroup { clients, .. } | Action::RemoveFromGroup { clients, .. } if clients.is_empty() => {
-            invalid("which clients? At least one is named".to_owned())
+            invalid("name at least one client")
         }
         Action::Audit(question) => question.check(),
         Action::ReadEvents { limit, filter, .. } => {
@@ -186,21 +189,21 @@ pub(super) fn check_action(action: &Action) -> Result<(), Refusal> {
 fn check_addresses(peer: &str, client: &str) -> Result<(), Refusal> {
     for address in [peer, client] {
         if !valid_address(address) {
-            let message = format!("`{address}` is no address of a node: host:port is expected");
+            let message = format!("`{address}` is not a valid node address: host:port is expected");
             return Err(Refusal::new(ErrorCode::InvalidArgument, message));
         }
     }
     if peer != client {
         return Ok(());
     }
-    Err(Refusal::new(ErrorCode::InvalidArgument, "peers and clients need two addresses"))
+    Err(Refusal::new(ErrorCode::InvalidArgument, "the peer address and the client address must differ"))
 }
 
 fn check_absent(absent: &[NodeId]) -> Result<(), Refusal> {
     if absent.len() <= 2 * limits::ROSTER_NODES && absent.is_sorted_by(|a, b| a < b) {
         return Ok(());
     }
-    Err(Refusal::new(ErrorCode::InvalidArgument, "absent nodes are named once each, ascending"))
+    Err(Refusal::new(ErrorCode::InvalidArgument, "absent nodes must be listed once each, in ascending order"))
 }
 
 pub(super) fn check_page(limit: u32, after: &str) -> Result<(), Refusal> {

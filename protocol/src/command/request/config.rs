@@ -31,7 +31,8 @@ pub enum ConfigCommand {
     Apply(AtomicChange),
     /// Asks for the [`Configuration`](crate::state::configuration::Configuration).
     Show,
-    /// Asks for a page of [`KeyConfiguration`](crate::state::configuration::KeyConfiguration)s. An empty page is the last.
+    /// Asks for a page of [`KeyConfiguration`](crate::state::configuration::KeyConfiguration)s. An empty page is the
+    /// last.
     ShowKeys {
         /// List the keys whose names sort after this one.
         after: Option<Name>,

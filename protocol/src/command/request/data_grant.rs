@@ -113,7 +113,10 @@ impl DataGrant {
             return Grant { role: Role::Signer, keys: self.pattern.clone() }.check();
         }
         SecretPath::new(&self.pattern.replace('*', "x")).map(drop).map_err(|_| {
-            Refusal::new(ErrorCode::InvalidArgument, format!("{:?} is no path or pattern of secrets", self.pattern))
+            Refusal::new(
+                ErrorCode::InvalidArgument,
+                format!("{:?} is not a valid path or pattern of secrets", self.pattern),
+            )
         })
     }
 }

@@ -53,7 +53,7 @@ impl NewToken {
 
     fn check(&self, end: TokenEnd) -> Result<(), Refusal> {
         if end == TokenEnd::Never && self.details.kind != TokenKind::Periodic {
-            return Err(Refusal::new(ErrorCode::InvalidArgument, "only a periodic token is renewed without an end"));
+            return Err(Refusal::new(ErrorCode::InvalidArgument, "only a periodic token can be renewed indefinitely"));
         }
         if encode(&self.details).len() > limits::TOKEN_DETAILS_BYTES {
             let message = format!("a token's metadata and networks have at most {} bytes", limits::TOKEN_DETAILS_BYTES);

@@ -168,7 +168,7 @@ impl SignedRequest {
             [signature, factor] if factor.role != SignatureRole::Requester => (signature, Some(*factor)),
             _ => {
                 return bad_signature(
-                    "a request carries one signature of its requester, and at most one second factor behind it",
+                    "a request carries one signature of its requester, and at most one second factor after it",
                 );
             }
         };
@@ -195,7 +195,7 @@ impl<A: AsCommand> Unverified<'_, A> {
         let digest = request.digest();
         if let Some(factor) = &factor {
             if factor.signer == body.client {
-                return bad_signature("the second factor is the identity of the client once more");
+                return bad_signature("the second factor must be another key than the client's identity");
             }
             factor.check_factor(&body.cluster, &request.body.0, &digest)?;
         }

@@ -206,7 +206,7 @@ impl Area for KeyCommand {
         }
         match self {
             Self::RotatePostQuantum(action @ Action::RotateKey { .. }) => return action.check(),
-            Self::RotatePostQuantum(_) => return invalid("this command rotates a key"),
+            Self::RotatePostQuantum(_) => return invalid("a post-quantum rotation must contain a key rotation"),
             Self::CreateWithRules { purpose, post_quantum: true, .. } => check_post_quantum(*purpose)?,
             _ => {}
         }

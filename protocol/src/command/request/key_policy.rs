@@ -85,7 +85,7 @@ impl KeyPolicy {
         if !staleness.contains(&self.max_staleness_ms) {
             let low = limits::STALENESS_MIN_MS;
             let high = limits::STALENESS_MAX_MS / 1000;
-            let message = format!("the longest staleness is between {low} ms and {high} s");
+            let message = format!("the maximum staleness must be between {low} ms and {high} s");
             return Err(Refusal::new(ErrorCode::InvalidArgument, message));
         }
         if self.refresh_every_ms.is_some_and(|every| every < limits::REFRESH_EVERY_MS) {
@@ -98,7 +98,7 @@ impl KeyPolicy {
         }
         self.check_ages()?;
         if self.uses == Some(0) {
-            return Err(Refusal::new(ErrorCode::InvalidArgument, "a version makes at least one signature"));
+            return Err(Refusal::new(ErrorCode::InvalidArgument, "a use limit must be at least 1"));
         }
         if self.rate.is_some_and(|rate| !(1..=limits::RATE).contains(&rate)) {
             let message = format!("a rate is 1 to {} uses a minute", limits::RATE);

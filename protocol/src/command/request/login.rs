@@ -78,7 +78,7 @@ impl LoginRole {
         } else if self.grants.len().max(self.data_grants.len()) > limits::GRANTS || self.groups.len() > limits::GROUPS {
             format!("a login role gives at most {} roles and {} groups", limits::GRANTS, limits::GROUPS)
         } else if self.ttl_ms > self.max_ttl_ms {
-            "the lifetime of a session is longer than its longest lifetime".to_owned()
+            "the lifetime of a session exceeds its maximum lifetime".to_owned()
         } else {
             return [self.ttl_ms, self.max_ttl_ms].into_iter().try_for_each(check_lifetime);
         };
@@ -126,7 +126,8 @@ pub(super) fn check_lifetime(ms: u64) -> Result<(), Refusal> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LoginCommand {
-    /// Stores a role. Its sessions get the new rights at once, and end if the method, the tenant or their broker changes.
+    /// Stores a role. Its sessions get the new rights at once, and end if the method, the tenant or their broker
+    /// changes.
     PutRole {
         /// The role.
         role: LoginRole,

@@ -50,14 +50,16 @@ pub enum RestoreStep {
         /// The key.
         key: Name,
     },
-    /// This database mount is not confirmed. Its restored leases do not expire, and after a strict restore its connections
-    /// cannot be read.
+    /// This database mount is not confirmed. Its restored leases do not expire, and after a strict restore its
+    /// connections cannot be read.
     Database(Name),
-    /// Nothing can be approved, because the backup lacks the subjects that keep approvers from approving their own requests.
+    /// Nothing can be approved, because the backup lacks the subjects that keep approvers from approving their own
+    /// requests.
     ApprovalsSuspended,
     /// No key version can be deleted, because the backup lacks deletion locks and waiting times.
     DeletionSuspended,
-    /// The old cluster changed a rule or withdrew something after the state that was restored, so the restore reverts that.
+    /// The old cluster changed a rule or withdrew something after the state that was restored, so the restore reverts
+    /// that.
     Reverted {
         /// What the change concerns.
         subject: RevertedFor,
@@ -66,7 +68,8 @@ pub enum RestoreStep {
     },
     /// Something else that was not restored, described in words.
     Lost(String),
-    /// A change to these custodians was pending, and takes effect after its delay. The old cluster may have cancelled it.
+    /// A change to these custodians was pending, and takes effect after its delay. The old cluster may have cancelled
+    /// it.
     CustodyChange(Vec<Name>),
     /// A file of the backup folder after this entry is damaged or missing, so later withdrawals may be unknown.
     UnknownChanges(u64),

@@ -78,8 +78,8 @@ pub enum ServiceCommand {
     /// Reads which versions of the request's key have a backup. Whoever may see the key may ask, so that no policy
     /// disables the checks that rely on the answer.
     ShowKey,
-    /// Reads the [`AwaitedApproval`](crate::state::proposals::AwaitedApproval) of the request's key, if its backup waits for
-    /// one.
+    /// Reads the [`AwaitedApproval`](crate::state::proposals::AwaitedApproval) of the request's key, if its backup
+    /// waits for one.
     ShowApproval,
     /// Reads a page of an increment that has the additions of state version 4. A backup file's content is read this way
     /// too.

@@ -72,8 +72,8 @@ pub enum SessionCommand {
         /// A key's name or a secret's path.
         target: String,
     },
-    /// Asks whom the requester acts for, and is refused unless it may take an action without approvals or a second factor.
-    /// An agent asks a majority of the voters, before it takes that action on the requester's behalf.
+    /// Asks whom the requester acts for, and is refused unless it may take an action without approvals or a second
+    /// factor. An agent asks a majority of the voters, before it takes that action on the requester's behalf.
     Authorise {
         /// The name of the action in policies.
         action: String,

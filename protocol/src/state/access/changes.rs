@@ -108,7 +108,10 @@ fn upload(tables: &mut Transaction<'_>, cx: &Execution<'_>, piece: &Piece) -> Re
 /// Applies an atomic change, if the access state is still the one that it was planned against.
 fn apply(tables: &mut Transaction<'_>, cx: &Execution<'_>, change: &AtomicChange) -> Result<Change, Stop> {
     if seats::is_requested(tables, cx.body())? {
-        return refuse(ErrorCode::InvalidArgument, "a change of access moves no seat in the membership");
+        return refuse(
+            ErrorCode::InvalidArgument,
+            "a change of access cannot alter the membership: remove the attribute `symbolon.seat-only`",
+        );
     }
     if restore::is_open(tables)? {
         return refuse(ErrorCode::WrongState, "a restore into this cluster is open: finish it first");
@@ -123,7 +126,7 @@ fn apply(tables: &mut Transaction<'_>, cx: &Execution<'_>, change: &AtomicChange
     let edits = edits_of(tables, change)?;
     let after = before.after(&edits);
     if before.edits_to(&after) != edits {
-        return refuse(ErrorCode::InvalidArgument, "the edits misstate the present state, or are out of order");
+        return refuse(ErrorCode::InvalidArgument, "the edits do not match the current state, or are out of order");
     }
     check_suspensions_stay(tables, &before, &after)?;
     for part in Edit::commands(&edits) {
@@ -162,10 +165,11 @@ fn proposed_pieces(tables: &impl Tables, cx: &Query<'_>, proposal: &Digest) -> R
         .map(|body| body.action)
     {
         Some(Command::Config(ConfigCommand::Apply(change))) => uploaded_pieces(tables, &change),
-        _ => {
-            Err(Refusal::new(ErrorCode::NotFound, format!("no change of access {proposal} concerns this client"))
-                .into())
-        }
+        _ => Err(Refusal::new(
+            ErrorCode::NotFound,
+            format!("proposal {proposal} is not a change of access that this client may see"),
+        )
+        .into()),
     }
 }
 

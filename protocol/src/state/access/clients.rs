@@ -120,7 +120,7 @@ pub(crate) fn add_credential(
     if client.key == *key {
         return refuse(
             ErrorCode::InvalidArgument,
-            format!("this is the identity of client `{name}`: a second one is meant"),
+            format!("this is the identity of client `{name}`: a second credential must be another key"),
         );
     }
     if client.credentials.insert(*key, kind.clone()).is_some() {

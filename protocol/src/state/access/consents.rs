@@ -191,5 +191,8 @@ fn make_room(tables: &mut Transaction<'_>, time_ms: u64, client: &PublicKey) -> 
     } else {
         return Ok(());
     };
-    refuse(ErrorCode::InvalidArgument, format!("{whose} to use keys are kept: wait until some are over"))
+    refuse(
+        ErrorCode::InvalidArgument,
+        format!("{whose} to use keys are stored, which is the limit: wait until some expire"),
+    )
 }

@@ -173,7 +173,7 @@ pub(super) fn approvals(
     circumstances: &Circumstances<'_>,
 ) -> Result<BTreeSet<Approval>, Stop> {
     let Command::Delegation(command @ DelegationCommand { owner, operation }) = &body.action else {
-        return refuse(ErrorCode::Internal, "no command of an owner");
+        return refuse(ErrorCode::Internal, "the request is not a delegation command");
     };
     if !is_entitled(tables, requester, &body.client, command)? {
         let message = format!("only client `{owner}` itself may {} as that owner", body.properties().name);

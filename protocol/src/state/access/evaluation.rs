@@ -128,7 +128,7 @@ impl Standing {
         check_version(tables, body)?;
         let command = &body.action;
         let Command::Evaluate(evaluate) = command else {
-            return refuse(ErrorCode::Internal, "no request to evaluate");
+            return refuse(ErrorCode::Internal, "the request is not an evaluation");
         };
         let operation = evaluate.operation();
         let case = find_case(tables, client, body, command.properties().verb, time_ms)?;

@@ -286,7 +286,7 @@ impl Handler for LoginCommand {
                 let found = record(tables, name)?;
                 let is_broker = found.as_ref().is_some_and(|record| record.valid_after.contains_key(&cx.client.key));
                 if !is_broker && !cx.viewer(tables)?.lists_clients()? {
-                    let message = format!("client `{}` is no broker of a login role `{name}`", cx.client.name);
+                    let message = format!("client `{}` is not a broker of login role `{name}`", cx.client.name);
                     return refuse(ErrorCode::PermissionDenied, message);
                 }
                 Ok(encode(&found.ok_or_else(|| unknown(name))?))

@@ -216,7 +216,8 @@ pub(crate) fn check_administrators(tables: &impl Tables, cluster: &ClusterRecord
             return Ok(());
         }
     }
-    let message = "after this no administrator could change policies at any time: leave one out of what forbids it";
+    let message =
+        "after this no administrator could change policies at any time: exempt one from the policy that forbids it";
     refuse(ErrorCode::LastAdministrator, message)
 }
 

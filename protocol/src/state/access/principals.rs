@@ -246,7 +246,8 @@ pub(crate) fn retain(tables: &mut Transaction<'_>, id: &PublicKey, until_ms: u64
     store::schedule(tables, Expiring::Principal, until_ms, id)
 }
 
-/// Ends the sessions that an owner has opened up to this entry, and their proposals. Returns whether it had any sessions.
+/// Ends the sessions that an owner has opened up to this entry, and their proposals. Returns whether it had any
+/// sessions.
 pub(super) fn end_sessions(
     tables: &mut Transaction<'_>,
     cx: &Execution<'_>,

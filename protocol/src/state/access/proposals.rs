@@ -267,8 +267,8 @@ pub(super) fn expire_of_delegates(
     })
 }
 
-/// Ends the proposals of sessions that are being revoked. `is_revoked` is given a proposal's requester and the identity that
-/// signed it.
+/// Ends the proposals of sessions that are being revoked. `is_revoked` is given a proposal's requester and the identity
+/// that signed it.
 pub(super) fn expire_revoked(
     tables: &mut Transaction<'_>,
     time_ms: u64,
@@ -377,13 +377,16 @@ pub(crate) fn admit(
         identities::check_current(tables, client, &request.body().client)?;
     }
     let Some(proposal) = action.proposal() else {
-        return refuse(ErrorCode::InvalidArgument, format!("`{}` is about no proposal", action.name()));
+        return refuse(ErrorCode::InvalidArgument, format!("`{}` does not refer to a proposal", action.name()));
     };
     let mut record = stored(tables, client, &proposal)?;
     let is_own = acts_for(tables, &record.client, &client.key)?
         || (record.client == client.key && Rules::in_force(tables)?.lets_sessions_withdraw);
     if is_withdrawal && !is_own {
-        let message = format!("client `{}` did not ask for this: others reject it", client.name);
+        let message = format!(
+            "client `{}` did not ask for this, so it cannot withdraw it: an approver can reject it",
+            client.name
+        );
         return refuse(ErrorCode::PermissionDenied, message);
     }
     record.check_waiting(time_ms)?;
@@ -416,11 +419,11 @@ fn check_vote(client: &ClientRecord, voter: &Voter, record: &ProposalRecord, vot
     let needs_factor = record.approvals.iter().any(|approval| voter.counts_for(approval) && approval.second_factor);
     if vote == Voice::For && needs_factor {
         let message =
-            format!("client `{}` signs its approval with a second credential of its own as well", client.name);
+            format!("client `{}` must also sign its approval with a second credential of its own", client.name);
         return refuse(ErrorCode::SecondFactorNeeded, message);
     }
     if record.voices.get(&client.key) == Some(&vote) {
-        return refuse(ErrorCode::AlreadyExists, format!("client `{}` has said so before", client.name));
+        return refuse(ErrorCode::AlreadyExists, format!("client `{}` has already cast this vote", client.name));
     }
     Ok(())
 }

@@ -201,7 +201,7 @@ fn brokered_role(
         Some(_) => refuse(ErrorCode::WrongState, format!("login role `{role}` was changed meanwhile")),
         None => refuse(
             ErrorCode::PermissionDenied,
-            format!("client `{}` is no broker of a login role `{role}`", client.name),
+            format!("client `{}` is not a broker of login role `{role}`", client.name),
         ),
     }
 }

@@ -270,7 +270,10 @@ impl Standing {
             || body.key != Some(self.core.key)
             || additional != additional_action(body).filter(|_| self.has_suites)
         {
-            return Err(Refusal::new(ErrorCode::WrongState, format!("key `{name}` is not for this")));
+            return Err(Refusal::new(
+                ErrorCode::WrongState,
+                format!("key `{name}` cannot be used for this kind of request"),
+            ));
         }
         if self.core.key.suite() == KeySuite::Rsa {
             RsaScheme::of_request(&body.context)?;
@@ -378,7 +381,7 @@ fn signing_key(tables: &impl Tables, body: &RequestBody<Command>) -> Result<reco
     // Authorisation went by the purpose in the request. The result is cached, so it must hold for every request with
     // this key.
     if key.purpose != body.purpose {
-        return refuse(ErrorCode::WrongState, format!("key `{}` is not for this", key.name));
+        return refuse(ErrorCode::WrongState, format!("key `{}` cannot be used for this kind of request", key.name));
     }
     Ok(key)
 }

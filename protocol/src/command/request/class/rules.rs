@@ -66,7 +66,7 @@ impl ClassRules {
         if self.policy.class == Some(class) && self.policy.content == ContentRule::Raw {
             return Ok(());
         }
-        let message = format!("the rules of class `{class}` name this class, and leave to each key what it signs");
+        let message = format!("the rules of class `{class}` must name this class, and cannot have a payload rule");
         Err(Refusal::new(ErrorCode::InvalidArgument, message))
     }
 

@@ -1,7 +1,7 @@
 //! Owners in backups and restores.
 //!
-//! The released formats hold neither the role `delegator` nor the records. Both come back together, when an administrator
-//! confirms the owner.
+//! The released formats hold neither the role `delegator` nor the records. Both come back together, when an
+//! administrator confirms the owner.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,7 @@
 //! Parses and evaluates policies. No other module uses the Cedar crates.
 //!
-//! Their version is pinned exactly and is part of the state version, because another release might decide differently.
+//! The Cedar version is pinned exactly and is part of the state version, because another release might decide
+//! differently.
 
 mod dialect;
 mod effect;
@@ -69,16 +70,18 @@ impl Language {
 
     fn parse_waiver(&self, policy: &Policy, approval: Option<&str>, factor: Option<&str>) -> Result<Waiver, String> {
         if policy.effect() != Effect::Forbid {
-            return Err("`@approval` and `@second_factor` stand before a `forbid`: they say what lifts it".to_owned());
+            return Err(
+                "`@approval` and `@second_factor` belong before a `forbid`: they state what overrides it".to_owned()
+            );
         }
         if !names_only(policy, |action| self.is_waivable(action)) {
-            let message = "only uses of keys and changes wait for approvals or take a second factor; what is read is decided \
-                 at once. Name actions in the head that are Action::\"sign\", in Action::\"data\" or in Action::\"changes\"";
+            let message = "only uses of keys and changes wait for approvals or take a second factor, and reads never do. \
+                 Name only actions that are Action::\"sign\", in Action::\"data\" or in Action::\"changes\"";
             return Err(message.to_owned());
         }
         if let Some(text) = factor.filter(|text| *text != REQUIRED) {
             return Err(format!(
-                "`@second_factor(\"{text}\")` is no rule; the only one is `@second_factor(\"{REQUIRED}\")`"
+                "`@second_factor(\"{text}\")` is not valid; the only valid form is `@second_factor(\"{REQUIRED}\")`"
             ));
         }
         let approval = approval.map(|text| Approval::parse(text).ok_or_else(|| invalid_approval(text))).transpose()?;
@@ -97,7 +100,7 @@ fn names_only(policy: &Policy, kind: impl Fn(&EntityUid) -> bool) -> bool {
 
 fn invalid_approval(text: &str) -> String {
     format!(
-        "`@approval(\"{text}\")` is no rule; one is `@approval(\"2 of custodians\")`, and behind it may stand `, requester counts`, \
+        "`@approval(\"{text}\")` is not valid: write `@approval(\"2 of custodians\")`, optionally with `, requester counts`, \
          `, second factor` and `, within 3d`, in this order"
     )
 }
@@ -270,7 +273,7 @@ impl Scope {
 /// The fault for an error that cannot occur: facts are plain strings, numbers and entity names, which need no
 /// evaluation.
 fn impossible(error: &impl std::fmt::Display) -> StoreFault {
-    StoreFault(format!("facts that policies cannot take: {error}"))
+    StoreFault(format!("cannot convert the facts of a request for Cedar: {error}"))
 }
 
 fn text(text: &str) -> RestrictedExpression {

@@ -407,7 +407,7 @@ impl Case {
         let refusal = if decision.lacks_factor {
             let Self { client, verb, .. } = self;
             let message =
-                format!("to {verb}, client `{client}` signs the request with a second credential of its own as well");
+                format!("to {verb}, client `{client}` must also sign the request with a second credential of its own");
             Refusal::new(ErrorCode::SecondFactorNeeded, message)
         } else {
             Refusal::new(ErrorCode::PermissionDenied, self.denial_message(&decision.policies, path))

@@ -87,7 +87,7 @@ pub(super) fn check_shape(text: &str) -> Result<(), Fault> {
             _ => next.len_utf8(),
         };
         if depth > MAX_NESTING {
-            return Err(Fault::at(text, place, format!("more than {MAX_NESTING} brackets within each other")));
+            return Err(Fault::at(text, place, format!("more than {MAX_NESTING} levels of nested brackets")));
         }
         if accesses > MAX_ACCESSES {
             return Err(Fault::at(text, place, format!("more than {MAX_ACCESSES} attributes: use another policy")));

@@ -39,7 +39,7 @@ pub(crate) fn admit_justification(
     }
     record.check_waiting(time_ms)?;
     if tables.get(&schema::justification(proposal))?.is_some() {
-        let message = "the proposal has its justification: to change that, withdraw the proposal and ask again";
+        let message = "the proposal already has a justification: to change that, withdraw the proposal and ask again";
         return refuse(ErrorCode::AlreadyExists, message);
     }
     Ok(())

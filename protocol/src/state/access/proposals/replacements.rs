@@ -1,7 +1,7 @@
 //! Approved replacements (`docs/spec/approval.md`).
 //!
-//! Replacing a node takes a resharing of each of its key versions. The votes for the replacement count as votes for each of
-//! these steps, so no rule is waived: a step whose rule asks for other approvers still becomes a proposal.
+//! Replacing a node takes a resharing of each of its key versions. The votes for the replacement count as votes for
+//! each of these steps, so no rule is waived: a step whose rule asks for other approvers still becomes a proposal.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -133,7 +133,8 @@ fn has_joined(replacement: &Replacement, members: &BTreeMap<NodeId, Member>) -> 
     members.get(&replacement.id).is_some_and(|member| member.key == replacement.member.key)
 }
 
-/// Whether a resharing does nothing but put new nodes in the places of those that they replace. Former members may drop out.
+/// Whether a resharing does nothing but put new nodes in the places of those that they replace. Former members may drop
+/// out.
 fn only_replaces<'a>(
     tables: &impl Tables,
     cx: &Execution<'_>,

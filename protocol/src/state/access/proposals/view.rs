@@ -31,7 +31,7 @@ pub struct ProposalView {
     pub state: ProposalState,
     /// The approvals that the proposal requires, all of which must be given.
     pub approvals: BTreeSet<Approval>,
-    /// The number of approvals still needed from each group. Empty unless it is pending.
+    /// The number of approvals still needed from each group. Empty unless the proposal is pending.
     pub missing: BTreeMap<Name, u8>,
     /// Who approved the proposal.
     pub approved: BTreeSet<Name>,
@@ -93,8 +93,8 @@ pub(crate) fn awaited<K: Ord>(
 }
 
 /// The proposals that a client may see, oldest first: its own, and those that involve one of its groups or a ceremony
-/// that it takes part in. `all_of_them`, meant for readers of the audit log, selects every proposal. A suspended client sees
-/// only removals and the ends of suspensions.
+/// that it takes part in. `all_of_them`, meant for readers of the audit log, selects every proposal. A suspended client
+/// sees only removals and the ends of suspensions.
 ///
 /// # Errors
 /// [`StoreFault`] when it cannot be read.

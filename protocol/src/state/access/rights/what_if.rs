@@ -28,7 +28,7 @@ pub fn foresee(
 
 fn find_decision(tables: &Transaction<'_>, body: &RequestBody<Command>) -> Result<Decision, Stop> {
     let Command::Action(Action::CheckPolicy { client, action, key, at_ms }) = &body.action else {
-        return refuse(ErrorCode::InvalidArgument, "the request asks for something else than the call");
+        return refuse(ErrorCode::InvalidArgument, "the request is not a policy check");
     };
     let Some(client) = read::<ClientRecord>(tables, &schema::client(client))? else {
         return refuse(ErrorCode::NotFound, format!("there is no client `{client}`"));
@@ -36,8 +36,12 @@ fn find_decision(tables: &Transaction<'_>, body: &RequestBody<Command>) -> Resul
     let cluster = records::cluster(tables)?;
     let subject = match (Rules::of(cluster.state_version)?.policies.is_about_key(action), key) {
         (None, _) => return refuse(ErrorCode::InvalidArgument, format!("policies know no action `{action}`")),
-        (Some(true), None) => return refuse(ErrorCode::InvalidArgument, format!("to {action}, a key is named")),
-        (Some(false), Some(_)) => return refuse(ErrorCode::InvalidArgument, format!("`{action}` is about no key")),
+        (Some(true), None) => {
+            return refuse(ErrorCode::InvalidArgument, format!("`{action}` applies to a key: name one"));
+        }
+        (Some(false), Some(_)) => {
+            return refuse(ErrorCode::InvalidArgument, format!("`{action}` applies to the cluster: do not name a key"));
+        }
         (Some(false), None) => Subject::Cluster(cluster.name),
         // An import takes over the name of a key that never had a version.
         (Some(true), Some(name))

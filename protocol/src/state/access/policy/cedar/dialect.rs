@@ -68,7 +68,7 @@ impl Dialect {
             Err(errors) => return fault(errors.iter().next().map_or_else(|| (&errors).into(), Into::into)),
         };
         if set.num_of_templates() > 0 {
-            return Ok(Err(Fault::at(text, 0, "a policy has no `?principal` and no `?resource`")));
+            return Ok(Err(Fault::at(text, 0, "templates are not supported: remove `?principal` and `?resource`")));
         }
         if set.is_empty() {
             return Ok(Err(Fault::at(text, 0, "a policy has at least one statement")));
