@@ -21,9 +21,9 @@ use crate::model::secret::SecretId;
 pub enum Operation {
     /// Wraps the seeds of new ciphertexts.
     Encrypt,
-    /// Unwraps them.
+    /// Unwraps the seeds of existing ciphertexts.
     Decrypt,
-    /// X25519 with senders' public keys.
+    /// Computes X25519 with senders' public keys.
     Agree,
     /// Derives a key.
     Derive {
@@ -32,13 +32,13 @@ pub enum Operation {
     },
     /// Derives the key that hides messages from the holders.
     MacKey,
-    /// MACs of hidden messages.
+    /// Computes the MACs of hidden messages.
     Mac,
     /// Wraps the seed of a secret.
     SealSecret(SecretId),
-    /// Unwraps it.
+    /// Unwraps the seed of a secret.
     ReadSecret {
-        /// The version.
+        /// The version of the secret.
         secret: SecretId,
         /// Whether to refuse the read unless this is the current version.
         as_current: bool,
@@ -61,11 +61,11 @@ pub type EncryptionContext = BTreeMap<String, String>;
 /// The part of a ciphertext that holders see.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Label {
-    /// Its encryption context.
+    /// The ciphertext's encryption context.
     pub context: EncryptionContext,
-    /// Its time lock, milliseconds since 1970; 0 for none.
+    /// The ciphertext's time lock, milliseconds since 1970; 0 for none.
     pub not_before_ms: u64,
-    /// Commits to its seed and body.
+    /// Commits to the ciphertext's seed and body.
     pub commitment: [u8; 32],
 }
 crate::wire_struct!(Label { context, not_before_ms, commitment });
@@ -106,7 +106,7 @@ pub enum Item {
 crate::wire_enum!(Item { 1 => New(label), 2 => Existing(label, nonce), 3 => Value(value), 4 => Empty });
 
 impl Item {
-    /// Its label, if it is a ciphertext.
+    /// The item's label, if it is a ciphertext.
     #[must_use]
     pub const fn label(&self) -> Option<&Label> {
         match self {
@@ -149,7 +149,7 @@ pub(crate) enum Points {
 }
 
 impl Operation {
-    /// The purpose of the keys that serve it.
+    /// The purpose of the keys that serve the operation.
     #[must_use]
     pub const fn purpose(&self) -> KeyPurpose {
         match self {
@@ -159,13 +159,14 @@ impl Operation {
         }
     }
 
-    /// Whether it creates a ciphertext. That requires the active version, and counts against its use limit.
+    /// Whether the operation creates a ciphertext. That requires the active version, and counts against the version's
+    /// use limit.
     #[must_use]
     pub const fn encrypts(&self) -> bool {
         matches!(self, Self::Encrypt | Self::SealSecret(_))
     }
 
-    /// The secret that it is about.
+    /// The secret that the operation is about.
     #[must_use]
     pub const fn secret(&self) -> Option<&SecretId> {
         match self {
@@ -227,26 +228,31 @@ impl Operation {
         Err(Refusal::new(ErrorCode::WrongState, message))
     }
 
-    /// Checks that the items are of the kind and number that it takes.
+    /// Checks that the items are of the kind and number that the operation takes.
     ///
     /// # Errors
     /// `invalid_argument`.
     pub fn check_items(&self, items: &[Item]) -> Result<(), Refusal> {
-        let is_bare = |label: &Label| label.context.is_empty() && label.not_before_ms == 0;
-        let fits = |item: &Item| match (self, item) {
-            (Self::Encrypt, Item::New(_))
-            | (Self::Decrypt, Item::Existing(..))
-            | (Self::Agree | Self::Mac, Item::Value(_)) => true,
-            (Self::Derive { .. } | Self::MacKey, Item::Empty) => items.len() == 1,
-            (Self::SealSecret(_), Item::New(label)) | (Self::ReadSecret { .. }, Item::Existing(label, _)) => {
-                items.len() == 1 && is_bare(label)
-            }
-            _ => false,
-        };
-        if !(1..=limits::MESSAGES_PER_REQUEST).contains(&items.len()) || !items.iter().all(fits) {
+        if !(1..=limits::MESSAGES_PER_REQUEST).contains(&items.len())
+            || !items.iter().all(|item| self.accepts(item, items.len()))
+        {
             return Err(Refusal::new(ErrorCode::InvalidArgument, "the items of the request do not fit its operation"));
         }
         items.iter().filter_map(Item::label).try_for_each(|label| Label::check_context(&label.context))
+    }
+
+    /// Whether the operation accepts `item` as one of `count` items.
+    fn accepts(&self, item: &Item, count: usize) -> bool {
+        match (self, item) {
+            (Self::Encrypt, Item::New(_))
+            | (Self::Decrypt, Item::Existing(..))
+            | (Self::Agree | Self::Mac, Item::Value(_)) => true,
+            (Self::Derive { .. } | Self::MacKey, Item::Empty) => count == 1,
+            (Self::SealSecret(_), Item::New(label)) | (Self::ReadSecret { .. }, Item::Existing(label, _)) => {
+                count == 1 && label.context.is_empty() && label.not_before_ms == 0
+            }
+            _ => false,
+        }
     }
 
     /// Maps validated items to points. The cluster id is not an input, so ciphertexts survive a restore.
@@ -275,12 +281,17 @@ impl Operation {
 /// Lifts an X25519 public key to edwards25519. Rejects points outside the prime-order subgroup, which would leak bits
 /// of a share and which honest senders never produce.
 pub(crate) fn sender(item: &Item) -> Result<EdwardsPoint, Refusal> {
-    let invalid =
-        || Refusal::new(ErrorCode::InvalidArgument, "the sender's X25519 public key is no point of prime order");
-    let Item::Value(u) = item else { return Err(invalid()) };
-    let point = MontgomeryPoint(*u).to_edwards(0).ok_or_else(invalid)?;
+    let point = if let Item::Value(u) = item { prime_order_point(u) } else { None };
+    point.ok_or_else(|| {
+        Refusal::new(ErrorCode::InvalidArgument, "the sender's X25519 public key is no point of prime order")
+    })
+}
+
+/// The point of prime order with the canonically encoded Montgomery coordinate `u`, if there is one.
+fn prime_order_point(u: &[u8; 32]) -> Option<EdwardsPoint> {
+    let point = MontgomeryPoint(*u).to_edwards(0)?;
     let is_canonical = point.to_montgomery().to_bytes() == *u;
-    if is_canonical && point.is_torsion_free() && !point.is_small_order() { Ok(point) } else { Err(invalid()) }
+    (is_canonical && point.is_torsion_free() && !point.is_small_order()).then_some(point)
 }
 
 impl Header {

@@ -43,8 +43,8 @@ impl Handler for Action {
             Self::SetClass { class, rules } => classes::set(tables, *class, rules.as_ref()),
             Self::PutPolicy { name, text } => policies::put(tables, cluster, client, name, text),
             Self::RemovePolicy { name } => policies::remove(tables, name),
-            Self::AddToGroup { group, clients } => policies::regroup(tables, cx.index, group, clients, true),
-            Self::RemoveFromGroup { group, clients } => policies::regroup(tables, cx.index, group, clients, false),
+            Self::AddToGroup { group, clients } => policies::add_to_group(tables, cx.index, group, clients),
+            Self::RemoveFromGroup { group, clients } => policies::remove_from_group(tables, cx.index, group, clients),
             Self::AllowSignatures => consents::allow(tables, cx),
             Self::AttestCeremony { .. } | Self::CloseCeremony { .. } => ceremonies::change(tables, cx, self),
             // The last approval executes the proposed command, which runs the checks below itself.
@@ -78,7 +78,7 @@ impl Handler for Action {
     }
 
     fn read(&self, _: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
-        // Each read of state version 1 has a call of its own.
+        // Each read of state version 1 has an RPC of its own.
         cx.not_from_tables()
     }
 
@@ -104,7 +104,7 @@ impl Handler for Action {
                 for removed in snapshot.clients.extract_if(.., |client| client.record.name == *name) {
                     snapshot.secrets.unshare_all(&removed.record.key);
                 }
-                delegation::restore::follow_dismissal(updater, name);
+                delegation::restore::follow_owner_removal(updater, name);
                 format!("client `{name}` was removed")
             }
             Self::RemoveCredential { client, key } => {
@@ -135,14 +135,14 @@ impl Handler for Action {
                 snapshot.classes.extend(rules.clone().map(|rules| (*class, rules)));
                 format!("the rules of class `{class}` were changed")
             }
-            // Their outcomes state the new states of key versions.
+            // The restore takes the new states of key versions from these commands' outcomes.
             Self::RotateKey { .. }
             | Self::SuspendKey
             | Self::ResumeKey
             | Self::RevokeKey { .. }
             | Self::DestroyKey { .. }
             | Self::CancelDestroyKey => return,
-            // These add a right, concern what a snapshot does not hold, or change nothing.
+            // These add a right, concern something that a snapshot does not hold, or change nothing.
             Self::CreateKey { .. }
             | Self::Sign
             | Self::ShowKey { .. }

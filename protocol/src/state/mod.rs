@@ -1,8 +1,8 @@
 //! The replicated state: `apply` is a pure function from tables and an entry to writes and an outcome.
 //!
-//! It is total: a refused or malformed entry yields an [`Outcome`], and the only failure is a [`StoreFault`]. It reads
-//! no clock and draws no randomness; the time is in the entry. Raft is trusted only for order and durability: whatever
-//! needs authority in an entry is proved by a signature that every node checks here.
+//! `apply` is total: a refused or malformed entry yields an [`Outcome`], and the only failure is a [`StoreFault`]. It
+//! reads no clock and draws no randomness; the time is in the entry. Raft is trusted only for order and durability:
+//! whatever needs authority in an entry is proved by a signature that every node checks here.
 
 pub(crate) mod access;
 mod action;
@@ -102,9 +102,9 @@ pub(crate) fn split_stop<T>(result: Result<T, Stop>) -> Result<Result<T, Refusal
 pub struct Applied {
     /// The outcome of the entry.
     pub outcome: Outcome,
-    /// Root of the history right after it.
+    /// The root of the history right after the entry.
     pub root: Digest,
-    /// The hash of its ordered writes, as recorded in its leaf.
+    /// The hash of the entry's writes in key order, as recorded in its leaf.
     pub writes: Digest,
 }
 
@@ -291,24 +291,15 @@ fn start(
     Ok(Outcome::Started)
 }
 
-/// Verifies an ordered request and decides it under the current permissions. Until it expires, a replay returns the
-/// same outcome.
+/// Verifies a committed request and decides it under the current permissions. Until the request expires, a replay
+/// returns the same outcome.
 fn apply_request(
     tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     index: u64,
     request: &SignedRequest,
 ) -> Result<Outcome, StoreFault> {
-    // Every release refuses an oversized body as too large, before it decodes it.
-    let rules = Rules::of(cluster.state_version)?;
-    let decoded = request
-        .check_size_with(rules.large_requests())
-        .and_then(|()| rules.decode::<RequestBody<Command>>(&request.body.0));
-    if let Err(refusal) = decoded {
-        return Ok(Outcome::Refused(refusal));
-    }
-    let verified = request.verify_ordered(&cluster.cluster);
-    let verified = match verified.and_then(|verified| rules.admit(verified.body()).map(|()| verified)) {
+    let verified = match verify_request(Rules::of(cluster.state_version)?, cluster, request) {
         Ok(verified) => verified,
         Err(refusal) => return Ok(Outcome::Refused(refusal)),
     };
@@ -333,7 +324,7 @@ fn apply_request(
     if matches!(&outcome, Outcome::Refused(refusal) if refusal.code == ErrorCode::SecondFactorNeeded) {
         return Ok(outcome);
     }
-    // A correction is remembered for as long as it could be accepted, whatever its own expiry.
+    // A correction of state time is remembered for as long as it could be accepted, whatever its own expiry.
     let expires_ms =
         body.expires_ms.max(if is_correction { cluster.time_ms.saturating_add(2 * limits::CLOCK_STEP_MS) } else { 0 });
     let record = RequestRecord { digest: verified.digest(), expires_ms, outcome: outcome.without_words() };
@@ -342,6 +333,20 @@ fn apply_request(
         tables.put(schema::request_expiry(expires_ms, &body.client, &body.request_id), &true);
     }
     Ok(outcome)
+}
+
+/// Checks a committed request's size, encoding and signatures, and that the state version in force supports it.
+fn verify_request(
+    rules: &Rules,
+    cluster: &ClusterRecord,
+    request: &SignedRequest,
+) -> Result<VerifiedRequest<Command>, Refusal> {
+    // Every release refuses an oversized body as too large, before it decodes it.
+    request.check_size_with(rules.large_requests())?;
+    rules.decode::<RequestBody<Command>>(&request.body.0)?;
+    let verified = request.verify_committed(&cluster.cluster)?;
+    rules.admit(verified.body())?;
+    Ok(verified)
 }
 
 /// The refusal for an unregistered identity.
@@ -356,9 +361,9 @@ fn decide(tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, St
     let approvals = check_right(tables, cx.cluster.time_ms, cx.client, cx.request)?;
     log_key::admit(tables, cx.client, cx.body())?;
     let has_ceremony = cx.body().action.creates_key().is_some_and(|create| create.ceremony.is_some());
-    let needs_consent = access::suspensions::needs_consent(tables, cx.client, &cx.body().action)?;
+    let needs_second_person = access::suspensions::needs_second_person(tables, cx.client, &cx.body().action)?;
     let is_approved = approvals.is_empty() || proposals::replacements::is_approved_step(tables, cx, &approvals)?;
-    if is_approved && !has_ceremony && !needs_consent {
+    if is_approved && !has_ceremony && !needs_second_person {
         cx.run(tables)
     } else {
         proposals::propose(tables, cx, approvals)
@@ -405,7 +410,7 @@ impl StreamDigest {
         w.bytes(value);
         self.0.update(w.finish());
     }
-    /// The digest.
+    /// The digest of all pairs that were added.
     #[must_use]
     pub fn finish(self) -> Digest {
         use sha2::Digest as _;

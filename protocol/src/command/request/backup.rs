@@ -58,7 +58,7 @@ pub enum BackupCommand {
     Hold {
         /// The backup.
         backup: Digest,
-        /// A log index that the node first waits for, briefly.
+        /// The log index that the node briefly waits to apply before it pins the view.
         at_least: u64,
     },
     /// Reads a page of the snapshot from the view that the asked node holds.
@@ -70,7 +70,7 @@ pub enum BackupCommand {
     },
     /// Asks a voter to check a manifest against its state and sign it.
     Attest(Manifest),
-    /// Like [`Self::Begin`], but leaves out the keys that need approvals.
+    /// Begins a backup as [`Self::Begin`] does, but leaves out the keys that need approvals.
     BeginUnattended,
 }
 crate::wire_enum!(BackupCommand {

@@ -15,18 +15,37 @@ use crate::model::suite::KeySuite;
 /// The requests that may exceed the usual size limit, under some state version.
 #[derive(Clone, Copy)]
 pub(crate) struct LargeRequests {
-    /// Their limit.
+    /// The size limit of these requests, in bytes.
     pub(crate) bytes: usize,
-    /// Whether the restore of an RSA version is one.
+    /// Whether the restore of an RSA version may be large.
     pub(crate) has_rsa: bool,
-    /// Whether an atomic change of access is one.
+    /// Whether an atomic change of access may be large.
     pub(crate) has_atomic_changes: bool,
-    /// Whether the commands of owners are.
+    /// Whether the commands of owners may be large.
     pub(crate) has_delegation: bool,
-    /// Whether storing certificates is one.
+    /// Whether a request that stores certificates may be large.
     pub(crate) has_stored_certificates: bool,
-    /// Whether changing a secret's labels is one.
+    /// Whether a change of a secret's labels may be large.
     pub(crate) has_large_labels: bool,
+}
+
+impl LargeRequests {
+    /// Whether a request with this command may exceed the usual size limit.
+    fn includes(&self, command: &Command) -> bool {
+        match command {
+            Command::Secret(SecretCommand::Put { .. }) | Command::Catalog(CatalogCommand::Change(..)) => true,
+            Command::Restore(RestoreCommand::Activate { core, .. }) => {
+                self.has_rsa && core.key.suite() == KeySuite::Rsa
+            }
+            Command::Config(ConfigCommand::Upload(_) | ConfigCommand::Apply(_)) => self.has_atomic_changes,
+            Command::Delegation(_) => self.has_delegation,
+            Command::Pki(_) => self.has_stored_certificates,
+            Command::Secret(SecretCommand::ChangeMetadata { .. } | SecretCommand::ChangeMetadataIf { .. }) => {
+                self.has_large_labels
+            }
+            _ => false,
+        }
+    }
 }
 
 /// A decoded request whose signatures are not yet verified.
@@ -39,7 +58,7 @@ struct Unverified<'a, A> {
     is_in_log: bool,
 }
 
-fn bad_signature<T>(message: &str) -> Result<T, Refusal> {
+pub(super) fn bad_signature<T>(message: &str) -> Result<T, Refusal> {
     Err(Refusal::new(ErrorCode::BadSignature, message))
 }
 
@@ -52,7 +71,7 @@ impl SignedRequest {
         self.verify_as(cluster)
     }
 
-    /// Like [`SignedRequest::verify`], for any command.
+    /// Decodes and validates a request that holds any command, and verifies its signatures.
     ///
     /// # Errors
     /// [`Refusal`] with the first rule that is broken.
@@ -73,35 +92,39 @@ impl SignedRequest {
     }
 
     /// Verifies a request from a log entry, for `apply`. Payload types that never enter the log are refused.
-    pub(crate) fn verify_ordered(&self, cluster: &ClusterId) -> Result<VerifiedRequest<Command>, Refusal> {
+    pub(crate) fn verify_committed(&self, cluster: &ClusterId) -> Result<VerifiedRequest<Command>, Refusal> {
         Unverified { is_in_log: true, ..self.parse(cluster)? }.verify()
     }
 
-    /// Like [`SignedRequest::verify`] for each request, in order, but faster through batch verification. Not for use in
-    /// `apply` or for blame.
+    /// Verifies each request as [`SignedRequest::verify`] does, in order, but faster through batch verification. Not
+    /// for use in `apply` or for blame.
     #[must_use]
     pub fn verify_batch(requests: &[Self], cluster: &ClusterId) -> Vec<Result<VerifiedRequest, Refusal>> {
         Self::verify_all(requests, cluster)
     }
 
-    /// Like [`SignedRequest::verify_batch`], for any command.
+    /// Batch-verifies requests that hold any command. See [`SignedRequest::verify_batch`].
     #[must_use]
     pub fn verify_all<A: AsCommand>(
         requests: &[Self],
         cluster: &ClusterId,
     ) -> Vec<Result<VerifiedRequest<A>, Refusal>> {
         let parsed: Vec<_> = requests.iter().map(|request| request.parse(cluster)).collect();
-        let signed = |parsed: &Unverified<'_, A>| preimage(Domain::Request, cluster, &parsed.request.body.0);
-        let batch = parsed.iter().flatten().map(|parsed| (&parsed.body.client, signed(parsed), parsed.signature));
+        let batch = parsed.iter().flatten().map(|parsed| {
+            (&parsed.body.client, preimage(Domain::Request, cluster, &parsed.request.body.0), parsed.signature)
+        });
         let mut verdicts = verify_batch(batch).into_iter();
-        parsed
-            .into_iter()
-            .map(|parsed| parsed.and_then(|parsed| parsed.finish(verdicts.next() == Some(true))))
-            .collect()
+        let verified = parsed.into_iter().map(|parsed| {
+            // A request that did not parse has no verdict.
+            let parsed = parsed?;
+            let is_signed = verdicts.next() == Some(true);
+            parsed.finish(is_signed)
+        });
+        verified.collect()
     }
 
-    /// Checks the size of the body. Only one that stores a secret, labels or certificates, restores an RSA version, or edits access,
-    /// may exceed the usual limit, up to `secret_bytes`.
+    /// Checks the size of the body. Only a request that stores a secret, labels or certificates, restores an RSA
+    /// version, edits access or comes from an owner may exceed the usual limit, up to `secret_bytes`.
     ///
     /// # Errors
     /// `too_large`.
@@ -116,23 +139,12 @@ impl SignedRequest {
         })
     }
 
-    /// Like [`SignedRequest::check_size`], for any state version.
+    /// Checks the size of the body, with the exceptions that a given state version allows.
     pub(crate) fn check_size_with(&self, large: LargeRequests) -> Result<(), Refusal> {
         let size = self.body.0.len();
-        let stores = |body: RequestBody<Command>| match body.action {
-            Command::Secret(SecretCommand::Put { .. }) | Command::Catalog(CatalogCommand::Change(..)) => true,
-            Command::Restore(RestoreCommand::Activate { core, .. }) => {
-                large.has_rsa && core.key.suite() == KeySuite::Rsa
-            }
-            Command::Config(ConfigCommand::Upload(_) | ConfigCommand::Apply(_)) => large.has_atomic_changes,
-            Command::Delegation(_) => large.has_delegation,
-            Command::Pki(_) => large.has_stored_certificates,
-            Command::Secret(SecretCommand::ChangeMetadata { .. } | SecretCommand::ChangeMetadataIf { .. }) => {
-                large.has_large_labels
-            }
-            _ => false,
-        };
-        if size <= limits::REQUEST_BODY_BYTES || (size <= large.bytes && self.unverified_body().is_ok_and(stores)) {
+        if size <= limits::REQUEST_BODY_BYTES
+            || (size <= large.bytes && self.unverified_body().is_ok_and(|body| large.includes(&body.action)))
+        {
             return Ok(());
         }
         let message = format!("a request body has at most {} bytes", limits::REQUEST_BODY_BYTES);
@@ -156,7 +168,7 @@ impl SignedRequest {
             [signature, factor] if factor.role != SignatureRole::Requester => (signature, Some(*factor)),
             _ => {
                 return bad_signature(
-                    "a request carries one signature of its requester, and at most one second factor behind it",
+                    "a request carries one signature of its requester, and at most one second factor after it",
                 );
             }
         };
@@ -183,7 +195,7 @@ impl<A: AsCommand> Unverified<'_, A> {
         let digest = request.digest();
         if let Some(factor) = &factor {
             if factor.signer == body.client {
-                return bad_signature("the second factor is the identity of the client once more");
+                return bad_signature("the second factor must be another key than the client's identity");
             }
             factor.check_factor(&body.cluster, &request.body.0, &digest)?;
         }

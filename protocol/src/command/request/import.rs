@@ -1,9 +1,10 @@
 //! Commands that import an existing private key (`docs/spec/import.md`).
 
+use super::check::invalid;
 use super::deletion::describe_rules;
 use super::properties::{About, Access, Effect, Properties, row};
 use super::{Action, Area, Description, IMPORT, Path, Role};
-use crate::base::error::{ErrorCode, Refusal};
+use crate::base::error::Refusal;
 use crate::base::id::{Digest, KeyVersion};
 use crate::model::deletion::{DeletionRules, check_wait};
 use crate::model::event_kind::Kind;
@@ -17,11 +18,11 @@ pub enum ImportCommand {
     Begin {
         /// The public key. Its suite becomes the key's.
         public_key: VerifyingKey,
-        /// The client's choice. It recognises an earlier import by this.
+        /// A value of the client's choice, by which it recognises an import that it began earlier.
         token: Digest,
         /// The key's deletion rules.
         rules: DeletionRules,
-        /// Whether it is excluded from backups.
+        /// Whether the key is excluded from backups.
         no_backup: bool,
         /// An [`Action::CreateKey`] without a ceremony.
         action: Action,
@@ -37,13 +38,13 @@ pub enum ImportCommand {
         /// The digest of the attachment, computed like that of a message.
         attachment: Digest,
     },
-    /// Gives up an import that waits for its shares.
+    /// Cancels an import that waits for its shares.
     Cancel(KeyVersion),
-    /// Adds a version that waits for its shares to an RSA key. It replaces the current one once it has them.
+    /// Adds a version to an RSA key. The new version replaces the current one once its shares are delivered.
     Rotate {
         /// The new version's public key.
         public_key: VerifyingKey,
-        /// As in [`ImportCommand::Begin`].
+        /// A value of the client's choice, by which it recognises an import that it began earlier.
         token: Digest,
         /// An [`Action::RotateKey`].
         action: Action,
@@ -61,7 +62,7 @@ crate::wire_enum!(ImportCommand {
 impl Area for ImportCommand {
     fn properties(&self) -> Properties {
         const ADMIN: Access = Access::Roles(&[]);
-        // Beyond that right, a read must come from the client that began the import.
+        // In addition to `show key`, a read must come from the client that began the import.
         let read = |name| {
             row(name, Path::Read, About::KeyId, Effect::Neutral, Access::Roles(&Role::ALL)).decided_as("show key")
         };
@@ -80,7 +81,6 @@ impl Area for ImportCommand {
     }
 
     fn check(&self) -> Result<(), Refusal> {
-        let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidArgument, message));
         match self {
             Self::Begin { public_key, .. } if public_key.suite().spec().has_holder_keys => {
                 invalid(format!("a key of suite {} cannot be imported", public_key.suite()))
@@ -95,12 +95,12 @@ impl Area for ImportCommand {
                 policy.check_for(public_key.suite().into())?;
                 action.check()
             }
-            Self::Begin { .. } => invalid("an import creates a key, without a ceremony".to_owned()),
+            Self::Begin { .. } => invalid("an import creates a key, without a ceremony"),
             Self::Rotate { public_key, .. } if public_key.suite().is_generated() => {
                 invalid(format!("a new version of suite {} is generated, not imported", public_key.suite()))
             }
             Self::Rotate { action: action @ Action::RotateKey { .. }, .. } => action.check(),
-            Self::Rotate { .. } => invalid("this command rotates a key".to_owned()),
+            Self::Rotate { .. } => invalid("the import of a new version must contain a key rotation"),
             Self::Show(_) | Self::Offer(_) | Self::Deliver { .. } | Self::Cancel(_) => Ok(()),
         }
     }

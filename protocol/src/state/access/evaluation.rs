@@ -46,33 +46,34 @@ impl Request {
     /// # Errors
     /// `bad_signature`, `too_large` or `invalid_argument`.
     pub fn new(verified: VerifiedRequest<Command>, messages: &[Bytes]) -> Result<Self, Refusal> {
-        let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidArgument, message));
         let body = verified.body();
         let Command::Evaluate(EvaluateCommand::Run { operation, reply_key }) = body.action.clone() else {
-            return invalid(format!("`{}` does not go this way", body.action.name()));
+            let message = format!("`{}` is not a request to evaluate", body.action.name());
+            return Err(Refusal::new(ErrorCode::InvalidArgument, message));
         };
         verified.check_messages(messages)?;
         let items = messages.iter().map(|message| decode(&message.0)).collect::<Result<Vec<Item>, _>>()?;
         operation.check_items(&items)?;
         if operation.has_encryption_context() && body.context != logged_context(&items) {
-            return invalid("the attributes of the request are not those of its encryption context".to_owned());
+            let message = "the attributes of the request are not those of its encryption context";
+            return Err(Refusal::new(ErrorCode::InvalidArgument, message));
         }
         Ok(Self { verified, operation, reply_key, items })
     }
 
-    /// The operation.
+    /// The requested operation.
     #[must_use]
     pub const fn operation(&self) -> &Operation {
         &self.operation
     }
 
-    /// The items.
+    /// The items to evaluate.
     #[must_use]
     pub fn items(&self) -> &[Item] {
         &self.items
     }
 
-    /// The digest of its body.
+    /// The digest of the request body.
     #[must_use]
     pub fn digest(&self) -> Digest {
         self.verified.digest()
@@ -82,16 +83,16 @@ impl Request {
         &self.reply_key
     }
 
-    /// Loads the request's authorisation context. For a secret it depends on the time; otherwise it is valid until the
-    /// tables change.
+    /// Loads the request's authorisation context. For a secret the context depends on the time; otherwise it is valid
+    /// until the tables change.
     pub(crate) fn look_up(&self, tables: &impl Tables, time_ms: u64) -> Result<Result<Standing, Refusal>, StoreFault> {
         let body = self.verified.body();
         let Some(Requester { client, term }) = sessions::requester(tables, &body.client, time_ms)? else {
             return Ok(Err(unknown_client(&self.verified)));
         };
         let active = super::suspensions::check_active(tables, &client);
-        let standing = active.and_then(|()| Standing::of(tables, &client, body, time_ms));
-        split_stop(standing.map(|standing| Standing { term, ..standing }))
+        let context = active.and_then(|()| Standing::of(tables, &client, body, time_ms));
+        split_stop(context.map(|context| Standing { term, ..context }))
     }
 }
 
@@ -117,7 +118,7 @@ pub struct Standing {
 }
 
 impl Standing {
-    /// Loads the context for a request to run an operation, or to have it approved.
+    /// Loads the authorisation context for a request to run an operation, or to have it approved.
     pub(crate) fn of(
         tables: &impl Tables,
         client: &ClientRecord,
@@ -127,7 +128,7 @@ impl Standing {
         check_version(tables, body)?;
         let command = &body.action;
         let Command::Evaluate(evaluate) = command else {
-            return refuse(ErrorCode::Internal, "no request to evaluate");
+            return refuse(ErrorCode::Internal, "the request is not an evaluation");
         };
         let operation = evaluate.operation();
         let case = find_case(tables, client, body, command.properties().verb, time_ms)?;
@@ -198,7 +199,7 @@ impl Standing {
         self.key.policy.max_staleness_ms.into()
     }
 
-    /// Whose rate limits the uses count against, if the requester is a session.
+    /// The client or principal whose rate limits the uses count against, if the requester is a session.
     #[must_use]
     pub fn payer(&self) -> Option<PublicKey> {
         self.term.map(|term| term.payer)
@@ -222,17 +223,7 @@ impl Standing {
         verified.check_time(clocks.now_ms)?;
         verified.check_time(clocks.state_ms.max(body.not_before_ms))?;
         self.term.iter().try_for_each(|term| term.check(latest_ms))?;
-        let circumstances = Circumstances::of_request(verified, &self.credentials, clocks.state_ms);
-        let contexts: BTreeSet<_> = match operation {
-            Operation::Encrypt | Operation::Decrypt => {
-                items.iter().filter_map(Item::label).map(|label| &label.context).collect()
-            }
-            _ => BTreeSet::from([&body.context]),
-        };
-        let mut needed = BTreeSet::new();
-        for attributes in contexts {
-            needed.append(&mut self.approvals(operation, &Circumstances { attributes, ..circumstances })?);
-        }
+        let needed = self.approvals_for_items(request, clocks.state_ms)?;
         if self.is_unconfirmed {
             let name = &self.key.name;
             let message = format!("key `{name}` is suspended until an administrator runs `symbolon restore confirm`");
@@ -252,6 +243,24 @@ impl Standing {
         Ok(&self.core)
     }
 
+    /// The approvals that a request needs. Policies decide each distinct encryption context of its items separately.
+    fn approvals_for_items(&self, request: &Request, state_ms: u64) -> Result<BTreeSet<Approval>, Refusal> {
+        let Request { verified, operation, items, .. } = request;
+        let circumstances = Circumstances::of_request(verified, &self.credentials, state_ms);
+        let contexts: BTreeSet<_> = match operation {
+            Operation::Encrypt | Operation::Decrypt => {
+                items.iter().filter_map(Item::label).map(|label| &label.context).collect()
+            }
+            _ => BTreeSet::from([&verified.body().context]),
+        };
+        let mut needed = BTreeSet::new();
+        for attributes in contexts {
+            needed.append(&mut self.approvals(operation, &Circumstances { attributes, ..circumstances })?);
+        }
+        Ok(needed)
+    }
+
+    /// The approvals that an operation needs in these circumstances, or the refusal if a policy denies it.
     fn approvals(
         &self,
         operation: &Operation,
@@ -280,7 +289,7 @@ impl Standing {
         Err(Refusal::new(ErrorCode::WrongState, message))
     }
 
-    /// What a consent for a use binds: the operation, the version, the attributes and, if they are known in
+    /// The digest that a consent for a use binds: the operation, the version, the attributes and, if they are known in
     /// advance, the items.
     fn consent_digest(&self, body: &RequestBody<Command>, operation: &Operation) -> Digest {
         let operation = if *operation == Operation::MacKey { &Operation::Mac } else { operation };
@@ -315,13 +324,13 @@ pub(crate) fn approvals_of(
     body: &RequestBody<Command>,
     circumstances: &Circumstances<'_>,
 ) -> Result<BTreeSet<Approval>, Stop> {
-    let standing = Standing::of(tables, client, body, circumstances.time_ms)?;
+    let context = Standing::of(tables, client, body, circumstances.time_ms)?;
     let Command::Evaluate(command) = &body.action else { return Ok(BTreeSet::new()) };
-    Ok(standing.approvals(command.operation(), circumstances)?)
+    Ok(context.approvals(command.operation(), circumstances)?)
 }
 
-/// A time lock opens only once both clocks have passed it, so that neither a leader nor one wrong clock can open it
-/// early.
+/// Checks that both the local clock and state time have passed every item's time lock, so that neither a leader nor one
+/// wrong clock can open it early.
 fn check_time_locks(items: &[Item], clocks: Clocks) -> Result<(), Refusal> {
     let locks = items
         .iter()

@@ -19,33 +19,35 @@ use crate::state::records::ClientRecord;
 use crate::state::rules::Rules;
 use crate::state::{Stop, refuse};
 
-/// Roles on one page.
+/// The number of login roles on one page.
 const PAGE: usize = 8;
 
-/// A login role.
+/// A login role as the cluster stores it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LoginRoleRecord {
     /// What the administrator defined.
     pub role: LoginRole,
-    /// The hashes of its secret ids, by subject.
+    /// The hashes of the role's secret ids, by subject.
     pub secret_ids: BTreeMap<String, Digest>,
-    /// The entry since which its subjects mean the same people and programs. It distinguishes roles with one name.
+    /// The index of the entry since which the role's subjects have meant the same people and programs. It distinguishes
+    /// roles that had the same name.
     pub(crate) created_index: u64,
-    /// The identities of its brokers, each with the entry after which its sessions are valid.
+    /// The identities of the role's brokers, each with the index of the entry after which the sessions that it opened
+    /// are valid.
     pub(crate) valid_after: BTreeMap<PublicKey, u64>,
 }
 crate::wire_struct!(LoginRoleRecord { role, secret_ids, created_index, valid_after });
 
 impl LoginRoleRecord {
-    /// The digest of all that a broker checks. A session is opened only under the digest in force, so a broker that
-    /// was told other requirements admits nobody.
+    /// The digest of everything that a broker checks at a login. A session is opened only under the current digest, so
+    /// a broker that was given false requirements admits nobody.
     #[must_use]
     pub fn requirements(&self) -> Digest {
         tagged_hash("symbolon/login-requirements/v1", &joined!(self.role.method, self.secret_ids))
     }
 
-    /// Ends every session that was opened up to an entry.
+    /// Ends every session of this role that was opened up to the entry `index`.
     pub(crate) fn end_sessions(&mut self, index: u64) {
         self.valid_after.values_mut().for_each(|after| *after = index);
     }
@@ -99,7 +101,8 @@ pub(crate) fn store(tables: &mut Transaction<'_>, record: &LoginRoleRecord) -> R
     Ok(())
 }
 
-/// Removes a client's subjects, and the client from every role that it brokers. It writes nothing if there are none.
+/// Removes a client's subjects, and removes the client from every role that it brokers. Writes nothing if there are
+/// none.
 pub(crate) fn forget(tables: &mut Transaction<'_>, client: &ClientRecord) -> Result<(), StoreFault> {
     if !subjects(tables, &client.name)?.is_empty() {
         tables.remove(schema::subjects(&client.name));
@@ -113,7 +116,8 @@ pub(crate) fn forget(tables: &mut Transaction<'_>, client: &ClientRecord) -> Res
     Ok(())
 }
 
-/// Gives a broker's roles to its next identity, and ends the sessions that it has opened up to an entry.
+/// Moves a broker's roles from the identity `from` to `to`, and ends the sessions that it opened up to the entry
+/// `index`.
 pub(super) fn move_broker(
     tables: &mut Transaction<'_>,
     index: u64,
@@ -129,20 +133,21 @@ pub(super) fn move_broker(
     Ok(())
 }
 
-fn put(tables: &mut Transaction<'_>, index: u64, role: &LoginRole, replace: bool) -> Result<(), Stop> {
+/// Refuses to replace a role that has a tenant by one that has none, which would open every other tenant to its grants.
+fn check_keeps_tenant(before: &LoginRole, role: &LoginRole) -> Result<(), Stop> {
+    let (Some(tenant), None) = (&before.tenant, &role.tenant) else { return Ok(()) };
+    let message = format!(
+        "this would free the subjects of `{}` from tenant {tenant}: name the tenant again, or remove the role first",
+        role.name
+    );
+    refuse(ErrorCode::InvalidArgument, message)
+}
+
+/// Creates or replaces a login role. Its sessions survive only if its method, its tenant and their broker stay.
+fn put(tables: &mut Transaction<'_>, index: u64, role: &LoginRole) -> Result<(), Stop> {
     let before = record(tables, &role.name)?;
-    if before.is_some() && !replace {
-        return refuse(ErrorCode::AlreadyExists, format!("login role `{}` exists already", role.name));
-    }
-    // Forgetting the tenant would open every other tenant to the role's grants.
-    if let Some(tenant) =
-        before.as_ref().and_then(|before| before.role.tenant.as_ref()).filter(|_| role.tenant.is_none())
-    {
-        let message = format!(
-            "this would free the subjects of `{}` from tenant {tenant}: name the tenant again, or remove the role first",
-            role.name
-        );
-        return refuse(ErrorCode::InvalidArgument, message);
+    if let Some(before) = &before {
+        check_keeps_tenant(&before.role, role)?;
     }
     role.tenant.iter().try_for_each(|tenant| tenants::check_exists(tables, tenant))?;
     // The role's limit is applied at each use, so raising it would revive the sessions that it has ended.
@@ -152,12 +157,12 @@ fn put(tables: &mut Transaction<'_>, index: u64, role: &LoginRole, replace: bool
         sessions::store::cap_lifetimes(tables, &role.name, shorter_ms)?;
     }
     let before = before.filter(|before| before.role.method.has_same_subjects(&role.method));
-    let keeps_sessions =
-        |before: &&LoginRoleRecord| (&before.role.method, &before.role.tenant) == (&role.method, &role.tenant);
+    let with_valid_sessions =
+        before.as_ref().filter(|before| before.role.method == role.method && before.role.tenant == role.tenant);
     let mut valid_after = BTreeMap::new();
     for broker in &role.brokers {
         let key = checked_broker(tables, broker, role)?;
-        let known = before.as_ref().filter(keeps_sessions).and_then(|before| before.valid_after.get(&key));
+        let known = with_valid_sessions.and_then(|before| before.valid_after.get(&key));
         valid_after.insert(key, known.copied().unwrap_or(index));
     }
     let (created_index, secret_ids) =
@@ -165,7 +170,8 @@ fn put(tables: &mut Transaction<'_>, index: u64, role: &LoginRole, replace: bool
     store(tables, &LoginRoleRecord { role: role.clone(), secret_ids, created_index, valid_after })
 }
 
-/// The key of a client that is to be a role's broker. One in another tenant could open no session.
+/// The identity of a client that is to become a role's broker. Refuses a client confined to another tenant, which could
+/// open no session.
 fn checked_broker(tables: &impl Tables, name: &Name, role: &LoginRole) -> Result<PublicKey, Stop> {
     let client = clients::named(tables, name)?;
     if Rules::in_force(tables)?.checks_broker_tenant
@@ -188,7 +194,7 @@ fn assign_broker(tables: &mut Transaction<'_>, index: u64, role: &Name, client: 
     if encode(&role).len() > limits::REQUEST_BODY_BYTES {
         return refuse(ErrorCode::TooLarge, format!("a login role has at most {} bytes", limits::REQUEST_BODY_BYTES));
     }
-    put(tables, index, &role, true)
+    put(tables, index, &role)
 }
 
 fn set_secret_id(
@@ -215,7 +221,7 @@ fn set_secret_id(
     store(tables, &record)
 }
 
-/// The roles after a name that the requester brokers, or all if it may list clients.
+/// A page of the login roles that the requester brokers, or of all roles if it may list clients.
 fn page(tables: &impl Tables, cx: &Query<'_>, after: &str) -> Result<Vec<LoginRoleRecord>, StoreFault> {
     let sees_all = cx.viewer(tables)?.lists_clients()?;
     let start = [schema::LOGIN_ROLES, after.as_bytes()].concat();
@@ -234,7 +240,10 @@ impl Handler for LoginCommand {
     fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
         let name = match self {
             Self::PutRole { role, replace } => {
-                put(tables, cx.index, role, *replace)?;
+                if !replace && record(tables, &role.name)?.is_some() {
+                    return refuse(ErrorCode::AlreadyExists, format!("login role `{}` exists already", role.name));
+                }
+                put(tables, cx.index, role)?;
                 proposals::expire_admissions_to(tables, &role.name, cx.cluster.time_ms)?;
                 &role.name
             }
@@ -277,7 +286,7 @@ impl Handler for LoginCommand {
                 let found = record(tables, name)?;
                 let is_broker = found.as_ref().is_some_and(|record| record.valid_after.contains_key(&cx.client.key));
                 if !is_broker && !cx.viewer(tables)?.lists_clients()? {
-                    let message = format!("client `{}` is no broker of a login role `{name}`", cx.client.name);
+                    let message = format!("client `{}` is not a broker of login role `{name}`", cx.client.name);
                     return refuse(ErrorCode::PermissionDenied, message);
                 }
                 Ok(encode(&found.ok_or_else(|| unknown(name))?))

@@ -1,6 +1,7 @@
 //! Parses and evaluates policies. No other module uses the Cedar crates.
 //!
-//! Their version is pinned exactly and is part of the state version, because another release might decide differently.
+//! The Cedar version is pinned exactly and is part of the state version, because another release might decide
+//! differently.
 
 mod dialect;
 mod effect;
@@ -23,7 +24,7 @@ use crate::format::v1::key_facts::KeyFacts;
 
 /// Separates the policy name from the statement number in a Cedar policy id. Names cannot contain it.
 const SEPARATOR: char = '#';
-/// The annotation that names a statement. It identifies a built-in role; in stored policies it is only for readers.
+/// The annotation that names a statement. It identifies a built-in role; in stored policies it is only documentation.
 const ID: &str = "id";
 /// The annotation that names the approval that overrides a `forbid`.
 const APPROVAL: &str = "approval";
@@ -35,9 +36,9 @@ const REQUIRED: &str = "required";
 pub(super) const ANNOTATIONS: [&str; 3] = [ID, APPROVAL, SECOND_FACTOR];
 /// The action group of state changes, which can require approvals or a second factor.
 const CHANGES: &str = "changes";
-/// The action group for uses of keys that protect data, which can require them too.
+/// The action group for uses of keys that protect data, which can require approvals or a second factor.
 const DATA: &str = "data";
-/// The only other action that can require them.
+/// The action of signing, the only one outside [`CHANGES`] and [`DATA`] that can require approvals or a second factor.
 const SIGN: &str = "sign";
 
 /// The conditions under which a `forbid` is waived. All of them must be met.
@@ -61,26 +62,30 @@ impl Language {
         (approval.is_some() || factor.is_some()).then(|| self.parse_waiver(policy, approval, factor))
     }
 
+    /// Whether a `forbid` of this action can be waived: only signing, uses of data keys and state changes can.
+    fn is_waivable(&self, action: &EntityUid) -> bool {
+        let groups = [SIGN, DATA, CHANGES].map(|name| uid(&self.action, name));
+        groups.iter().any(|group| action == group || self.actions.is_ancestor_of(group, action))
+    }
+
     fn parse_waiver(&self, policy: &Policy, approval: Option<&str>, factor: Option<&str>) -> Result<Waiver, String> {
         if policy.effect() != Effect::Forbid {
-            return Err("`@approval` and `@second_factor` stand before a `forbid`: they say what lifts it".to_owned());
+            return Err(
+                "`@approval` and `@second_factor` belong before a `forbid`: they state what overrides it".to_owned()
+            );
         }
-        let groups = [SIGN, DATA, CHANGES].map(|name| uid(&self.action, name));
-        let can_wait = |action: &EntityUid| {
-            groups.iter().any(|group| action == group || self.actions.is_ancestor_of(group, action))
-        };
-        if !names_only(policy, can_wait) {
-            let message = "only uses of keys and changes wait for approvals or take a second factor; what is read is decided \
-                 at once. Name actions in the head that are Action::\"sign\", in Action::\"data\" or in Action::\"changes\"";
+        if !names_only(policy, |action| self.is_waivable(action)) {
+            let message = "only uses of keys and changes wait for approvals or take a second factor, and reads never do. \
+                 Name only actions that are Action::\"sign\", in Action::\"data\" or in Action::\"changes\"";
             return Err(message.to_owned());
         }
         if let Some(text) = factor.filter(|text| *text != REQUIRED) {
             return Err(format!(
-                "`@second_factor(\"{text}\")` is no rule; the only one is `@second_factor(\"{REQUIRED}\")`"
+                "`@second_factor(\"{text}\")` is not valid; the only valid form is `@second_factor(\"{REQUIRED}\")`"
             ));
         }
-        let read = |text| Approval::parse(text).ok_or_else(|| invalid_approval(text));
-        Ok(Waiver { approval: approval.map(read).transpose()?, second_factor: factor.is_some() })
+        let approval = approval.map(|text| Approval::parse(text).ok_or_else(|| invalid_approval(text))).transpose()?;
+        Ok(Waiver { approval, second_factor: factor.is_some() })
     }
 }
 
@@ -95,7 +100,7 @@ fn names_only(policy: &Policy, kind: impl Fn(&EntityUid) -> bool) -> bool {
 
 fn invalid_approval(text: &str) -> String {
     format!(
-        "`@approval(\"{text}\")` is no rule; one is `@approval(\"2 of custodians\")`, and behind it may stand `, requester counts`, \
+        "`@approval(\"{text}\")` is not valid: write `@approval(\"2 of custodians\")`, optionally with `, requester counts`, \
          `, second factor` and `, within 3d`, in this order"
     )
 }
@@ -107,15 +112,15 @@ fn uid(kind: &EntityTypeName, id: &str) -> EntityUid {
 /// One statement of a policy, with its scope constraints.
 #[derive(Debug, Clone)]
 pub(super) struct Statement {
-    /// The schema that it was validated against.
+    /// The schema that the statement was validated against.
     language: &'static Language,
     policy: Policy,
     principal: PrincipalConstraint,
     action: ActionConstraint,
     resource: ResourceConstraint,
-    /// Whether it reads `context`, so that its result can differ between requests.
+    /// Whether the statement reads `context`, so that its result can differ between requests.
     reads_context: bool,
-    /// Its waiver. An invalid one waives nothing.
+    /// The statement's waiver. An invalid one waives nothing.
     waiver: Option<Result<Waiver, String>>,
 }
 
@@ -135,33 +140,32 @@ impl Statement {
         })
     }
 
-    /// The error message, if its waiver is invalid.
+    /// The error message, if the statement's waiver is invalid.
     pub(super) fn fault(&self) -> Option<&str> {
         self.waiver.as_ref()?.as_ref().err().map(String::as_str)
     }
 
-    /// The approval that its waiver requires.
+    /// The approval that the statement's waiver requires.
     pub(super) fn approval(&self) -> Option<&Approval> {
         self.waiver.as_ref()?.as_ref().ok()?.approval.as_ref()
     }
 
-    /// The name of its policy, if it is a `permit` in a stored one.
+    /// The name of the statement's policy, if it is a `permit` in a stored one.
     pub(super) fn permitting_policy(&self) -> Option<String> {
         let is_permit = self.policy.effect() == Effect::Permit;
         Some(owner(self.policy.id())).filter(|policy| is_permit && !policy.starts_with(super::BUILT_IN))
     }
 
     fn covers_action(&self, scope: &Scope) -> bool {
-        let within = |group: &EntityUid| scope.action == *group || scope.entities.is_ancestor_of(group, &scope.action);
         match &self.action {
             ActionConstraint::Any => true,
             ActionConstraint::Eq(one) => *one == scope.action,
-            ActionConstraint::In(groups) => groups.iter().any(within),
+            ActionConstraint::In(groups) => groups.iter().any(|group| scope.is_in(&scope.action, group)),
         }
     }
 
-    /// Whether it may forbid the scope's action to its principal, on any resource. Roles depend on the resource; groups
-    /// do not.
+    /// Whether the statement may forbid the scope's action to its principal, on any resource. Roles depend on the
+    /// resource; groups do not.
     pub(super) fn may_forbid(&self, scope: &Scope) -> bool {
         let is_for_others = match &self.principal {
             PrincipalConstraint::Eq(other) => *other != scope.principal,
@@ -173,8 +177,8 @@ impl Statement {
         self.policy.effect() == Effect::Forbid && self.covers_action(scope) && !is_for_others
     }
 
-    /// Whether it applies to somebody who has logged in. A stored `permit` must name a group, because one for every
-    /// client or for a role was not written with outsiders in mind.
+    /// Whether the statement applies to the subjects of login roles. A stored `permit` must name a group, because one
+    /// for every client or for a role was not written with outsiders in mind.
     pub(super) fn applies_to_logins(&self) -> bool {
         let names_group = match &self.principal {
             PrincipalConstraint::In(group) | PrincipalConstraint::IsIn(_, group) => {
@@ -192,23 +196,29 @@ impl Statement {
         if self.policy.effect() == Effect::Permit && (is_later_action || self.waiver.is_some()) {
             return false;
         }
-        let within = |one: &EntityUid, of: &EntityUid| one == of || scope.entities.is_ancestor_of(of, one);
-        let action = self.covers_action(scope);
-        let principal = |one: &EntityUid| match &self.principal {
+        self.covers_action(scope) && self.covers_principal(scope) && self.covers_resource(scope)
+    }
+
+    fn covers_principal(&self, scope: &Scope) -> bool {
+        let principal = &scope.principal;
+        match &self.principal {
             PrincipalConstraint::Any => true,
-            PrincipalConstraint::Eq(other) => one == other,
-            PrincipalConstraint::In(group) => within(one, group),
-            PrincipalConstraint::Is(kind) => one.type_name() == kind,
-            PrincipalConstraint::IsIn(kind, group) => one.type_name() == kind && within(one, group),
-        };
-        let resource = |one: &EntityUid| match &self.resource {
+            PrincipalConstraint::Eq(other) => principal == other,
+            PrincipalConstraint::In(group) => scope.is_in(principal, group),
+            PrincipalConstraint::Is(kind) => principal.type_name() == kind,
+            PrincipalConstraint::IsIn(kind, group) => principal.type_name() == kind && scope.is_in(principal, group),
+        }
+    }
+
+    fn covers_resource(&self, scope: &Scope) -> bool {
+        let resource = &scope.resource;
+        match &self.resource {
             ResourceConstraint::Any => true,
-            ResourceConstraint::Eq(other) => one == other,
-            ResourceConstraint::In(group) => within(one, group),
-            ResourceConstraint::Is(kind) => one.type_name() == kind,
-            ResourceConstraint::IsIn(kind, group) => one.type_name() == kind && within(one, group),
-        };
-        action && principal(&scope.principal) && resource(&scope.resource)
+            ResourceConstraint::Eq(other) => resource == other,
+            ResourceConstraint::In(group) => scope.is_in(resource, group),
+            ResourceConstraint::Is(kind) => resource.type_name() == kind,
+            ResourceConstraint::IsIn(kind, group) => resource.type_name() == kind && scope.is_in(resource, group),
+        }
     }
 }
 
@@ -223,7 +233,7 @@ pub(super) struct Scope {
 }
 
 impl Scope {
-    /// Returns `None` if the schema does not know the action.
+    /// Builds the Cedar entities of a request. Returns `None` if the schema does not know the action.
     pub(super) fn new(
         dialect: &'static Dialect,
         asker: &Asker,
@@ -253,12 +263,17 @@ impl Scope {
         let entities = Entities::from_entities(entities, None).map_err(|e| impossible(&e))?;
         Ok(Some(Self { language, principal, action, resource, entities }))
     }
+
+    /// Cedar's `in` operator: whether `entity` is `group` or one of its descendants.
+    fn is_in(&self, entity: &EntityUid, group: &EntityUid) -> bool {
+        entity == group || self.entities.is_ancestor_of(group, entity)
+    }
 }
 
 /// The fault for an error that cannot occur: facts are plain strings, numbers and entity names, which need no
 /// evaluation.
 fn impossible(error: &impl std::fmt::Display) -> StoreFault {
-    StoreFault(format!("facts that policies cannot take: {error}"))
+    StoreFault(format!("cannot convert the facts of a request for Cedar: {error}"))
 }
 
 fn text(text: &str) -> RestrictedExpression {
@@ -296,16 +311,15 @@ struct StatementSet {
 
 impl StatementSet {
     fn new<'a>(statements: impl IntoIterator<Item = &'a Statement>) -> Result<Self, StoreFault> {
-        let set = |list: Vec<Policy>| PolicySet::from_policies(list).map_err(|e| impossible(&e));
         let mut binding = Vec::new();
         let mut waivable = Vec::new();
         for statement in statements {
             match &statement.waiver {
-                Some(Ok(waiver)) => waivable.push((waiver.clone(), set(vec![statement.policy.clone()])?)),
+                Some(Ok(waiver)) => waivable.push((waiver.clone(), policy_set(vec![statement.policy.clone()])?)),
                 Some(Err(_)) | None => binding.push(statement.policy.clone()),
             }
         }
-        Ok(Self { binding: set(binding)?, waivable })
+        Ok(Self { binding: policy_set(binding)?, waivable })
     }
 
     fn is_empty(&self) -> bool {
@@ -334,6 +348,10 @@ impl StatementSet {
         let failed = sets.flat_map(PolicySet::policies).map(|policy| owner(policy.id())).collect();
         Findings { failed, ..Findings::default() }
     }
+}
+
+fn policy_set(policies: Vec<Policy>) -> Result<PolicySet, StoreFault> {
+    PolicySet::from_policies(policies).map_err(|e| impossible(&e))
 }
 
 /// The statements that apply to a scope, with the context-independent ones already evaluated.

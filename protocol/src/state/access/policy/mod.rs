@@ -64,6 +64,11 @@ impl Findings {
     fn denies(&self) -> bool {
         !self.forbids.is_empty() || !self.failed.is_empty()
     }
+
+    /// Whether a second factor or an approval could change the decision.
+    fn is_conditional(&self) -> bool {
+        !self.denies() && (!self.needs_factor.is_empty() || !self.needs_approval.is_empty())
+    }
 }
 
 /// A decision, and the policies that determined it.
@@ -80,18 +85,36 @@ pub struct Decision {
 }
 crate::wire_struct!(Decision { permitted, policies, approvals, lacks_factor });
 
+/// How restrictive a [`Decision`] is, in ascending order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Severity {
+    Permitted,
+    /// Permitted only after approvals or with a second factor.
+    Conditional,
+    Denied,
+}
+
 impl Decision {
+    fn permit(policies: BTreeSet<String>) -> Self {
+        Self { permitted: true, policies, approvals: BTreeSet::new(), lacks_factor: false }
+    }
+
+    fn deny(policies: BTreeSet<String>) -> Self {
+        Self { permitted: false, policies, approvals: BTreeSet::new(), lacks_factor: false }
+    }
+
     /// Derives the decision for a request with or without a second factor.
     fn of(findings: Findings, with_factor: bool) -> Self {
-        let decided =
-            |permitted, policies| Self { permitted, policies, approvals: BTreeSet::new(), lacks_factor: false };
         if findings.denies() {
-            return decided(false, findings.forbids.into_iter().chain(findings.failed).collect());
+            return Self::deny(findings.forbids.into_iter().chain(findings.failed).collect());
+        }
+        // Do not ask for approvals or a second factor if the request would be denied anyway.
+        if findings.permits.is_empty() {
+            return Self::deny(BTreeSet::new());
         }
         let lacks_factor = !with_factor && !findings.needs_factor.is_empty();
-        // Do not ask for approvals or a second factor if the request would be denied anyway.
-        if findings.permits.is_empty() || (findings.needs_approval.is_empty() && !lacks_factor) {
-            return decided(!findings.permits.is_empty(), findings.permits);
+        if findings.needs_approval.is_empty() && !lacks_factor {
+            return Self::permit(findings.permits);
         }
         let (needs_approval, approvals): (BTreeSet<_>, _) = findings.needs_approval.into_iter().unzip();
         Self {
@@ -102,10 +125,24 @@ impl Decision {
         }
     }
 
-    /// The decision for a request that needs both this one and `other`.
+    fn severity(&self) -> Severity {
+        if self.permitted {
+            Severity::Permitted
+        } else if self.lacks_factor || !self.approvals.is_empty() {
+            Severity::Conditional
+        } else {
+            Severity::Denied
+        }
+    }
+
+    /// Whether the request is permitted, or would be after approvals or with a second factor.
+    pub(crate) fn is_attainable(&self) -> bool {
+        self.severity() != Severity::Denied
+    }
+
+    /// The decision for a request that needs both this decision and `other`: the more restrictive of the two.
     pub(crate) fn and(mut self, mut other: Self) -> Self {
-        let severity = |one: &Self| (!one.permitted, !one.permitted && one.approvals.is_empty() && !one.lacks_factor);
-        match severity(&self).cmp(&severity(&other)) {
+        match self.severity().cmp(&other.severity()) {
             Ordering::Less => other,
             Ordering::Greater => self,
             Ordering::Equal => {
@@ -131,7 +168,7 @@ const SETS: usize = 8;
 /// A state version, and the digest of the stored policies if there are any.
 type CacheKey = (u32, Option<Digest>);
 
-/// Compiling is a pure function of the key, so the cache never changes a decision.
+/// The cache of compiled policy sets. Compiling is a pure function of the key, so the cache never changes a decision.
 static COMPILED: Mutex<VecDeque<(CacheKey, Arc<Policies>)>> = Mutex::new(VecDeque::new());
 
 impl Policies {
@@ -148,7 +185,8 @@ impl Policies {
         if let Some((_, known)) = sets().iter().find(|(of, _)| *of == key) {
             return Ok(Arc::clone(known));
         }
-        // The tables may change meanwhile. The roles alone must never be cached together with a stored policy.
+        // Read no policies unless the key has their digest: the tables may have changed since, and the key for the
+        // built-in roles alone must never map to stored policies.
         let records = if key.1.is_some() { policies::all(tables)? } else { Vec::new() };
         let policies = Arc::new(Self::compile(rules, &records)?);
         let mut sets = sets();
@@ -176,7 +214,7 @@ impl Policies {
         Ok(Self { dialect, statements, has_tenants: rules.has_tenants })
     }
 
-    /// The groups that approval rules name, those of the built-in rules too.
+    /// The groups that approval rules name, including the built-in rules.
     pub fn approving_groups(&self) -> impl Iterator<Item = &Name> {
         self.statements.iter().filter_map(cedar::Statement::approval).map(|approval| &approval.group)
     }
@@ -207,7 +245,8 @@ impl Policies {
         confinement::tenants_of(asker).next().filter(|_| self.has_tenants)
     }
 
-    /// Like [`Policies::case`], for a client that also has these roles on the subject.
+    /// Prepares the decision for a client, an action and a subject, where the client also has the data roles `roles` on
+    /// the subject.
     ///
     /// # Errors
     /// [`StoreFault`] when the Cedar schema, entities or policy set cannot be built.
@@ -265,35 +304,40 @@ pub struct Case {
 }
 
 impl Case {
-    /// The same case, forbidden because it reaches outside the client's tenant.
+    /// Marks the case as forbidden, because it reaches outside the client's tenant.
     pub(crate) fn outside_tenant(self) -> Self {
         Self { confinement: Confinement::Forbidden(confinement::TENANT), ..self }
     }
 
-    /// The same case without the built-in rules for tenants and sessions.
+    /// Lifts the built-in rules for tenants and sessions from the case.
     pub(crate) fn unconfined(self) -> Self {
         Self { confinement: Confinement::Free, ..self }
     }
 
-    /// A confined client learns nothing else, such as the policies that apply to another tenant's key.
+    /// Applies the built-in confinement, and evaluates `findings` only if that allows the request. So a confined client
+    /// does not learn which policies apply to another tenant's key.
     fn confine(&self, path: Option<&str>, findings: impl FnOnce() -> Findings) -> Findings {
-        let forbidden = |rule: &str| Findings { forbids: BTreeSet::from([rule.to_owned()]), ..Findings::default() };
-        self.confinement.forbids(path).map_or_else(findings, forbidden)
+        match self.confinement.forbids(path) {
+            Some(rule) => Findings { forbids: BTreeSet::from([rule.to_owned()]), ..Findings::default() },
+            None => findings(),
+        }
     }
 
     fn findings(&self, circumstances: &Circumstances<'_>, path: Option<&str>) -> Findings {
-        let evaluate = |prepared: &cedar::Prepared| prepared.evaluate_in(circumstances, path);
-        self.confine(path, || self.prepared.as_ref().map(evaluate).unwrap_or_default())
+        self.confine(path, || match &self.prepared {
+            Some(prepared) => prepared.evaluate_in(circumstances, path),
+            None => Findings::default(),
+        })
     }
 
     /// Whether the decision is the same for every request.
     #[must_use]
     pub fn is_settled(&self) -> bool {
-        let settled = |findings: &Findings| {
-            findings.denies() || (findings.needs_factor.is_empty() && findings.needs_approval.is_empty())
-        };
         match self.confinement {
-            Confinement::Free => self.prepared.as_ref().is_none_or(|prepared| prepared.settled().is_some_and(settled)),
+            Confinement::Free => self
+                .prepared
+                .as_ref()
+                .is_none_or(|prepared| prepared.settled().is_some_and(|findings| !findings.is_conditional())),
             Confinement::Forbidden(_) => true,
             Confinement::PathIn(_) => false,
         }
@@ -312,14 +356,14 @@ impl Case {
         self.decide_at(circumstances, None)
     }
 
-    /// Like [`Self::decide`], with the path of the secret or derived key that the action is about.
+    /// Decides a request about the secret or derived key at `path`.
     #[must_use]
     pub fn decide_at(&self, circumstances: &Circumstances<'_>, path: Option<&str>) -> Decision {
         Decision::of(self.findings(circumstances, path), circumstances.with_factor)
     }
 
-    /// Like [`Self::decide`], but returns a refusal that lists the determining policies under `policies`. A request
-    /// that needs approvals is refused too.
+    /// Checks that a request is permitted outright: one that needs approvals is refused too. The refusal lists the
+    /// determining policies in the detail `policies`.
     ///
     /// # Errors
     /// `permission_denied`, or `second_factor_needed`.
@@ -331,12 +375,12 @@ impl Case {
     /// The approvals that the request needs. Empty if it is permitted outright.
     ///
     /// # Errors
-    /// As [`Self::check`].
+    /// `permission_denied`, or `second_factor_needed`.
     pub fn judge(&self, circumstances: &Circumstances<'_>) -> Result<BTreeSet<Approval>, Refusal> {
         self.judge_at(circumstances, None)
     }
 
-    /// Like [`Self::judge`], with the path of the secret or derived key that the action is about.
+    /// The approvals that a request about the secret or derived key at `path` needs, or its refusal.
     pub(crate) fn judge_at(
         &self,
         circumstances: &Circumstances<'_>,
@@ -345,7 +389,7 @@ impl Case {
         self.approvals_or_refusal(self.decide_at(circumstances, path), path)
     }
 
-    /// Like [`Self::judge`], as if a `permit` applied: only the `forbid`s count.
+    /// The approvals that a request needs, or its refusal, if only the `forbid`s count and no `permit` is required.
     pub(crate) fn judge_forbids(&self, circumstances: &Circumstances<'_>) -> Result<BTreeSet<Approval>, Refusal> {
         let mut findings = self.findings(circumstances, None);
         findings.permits.insert(BUILT_IN.to_owned());
@@ -363,7 +407,7 @@ impl Case {
         let refusal = if decision.lacks_factor {
             let Self { client, verb, .. } = self;
             let message =
-                format!("to {verb}, client `{client}` signs the request with a second credential of its own as well");
+                format!("to {verb}, client `{client}` must also sign the request with a second credential of its own");
             Refusal::new(ErrorCode::SecondFactorNeeded, message)
         } else {
             Refusal::new(ErrorCode::PermissionDenied, self.denial_message(&decision.policies, path))
@@ -380,7 +424,7 @@ impl Case {
         let key = key.as_ref().filter(|_| !is_about_secret(verb));
         let verb = path.map_or_else(|| verb.clone(), |path| format!("{verb} `{}`", path.escape_debug()));
         if policies.contains(confinement::TENANT) {
-            // Not the key's name, if the request had only its id.
+            // The key is not named, because the request may have contained only its id.
             return format!("client `{client}` may not {verb}: that is outside its tenant");
         }
         if policies.contains(confinement::SESSION) {
@@ -414,7 +458,7 @@ pub fn check(text: &str) -> Result<Result<BTreeSet<Approval>, Fault>, StoreFault
     check_under(NEWEST, text)
 }
 
-/// [`check`] against the schema of any state version.
+/// Validates a policy as [`check`] does, against the schema of the state version of `rules`.
 pub(crate) fn check_under(rules: &Rules, text: &str) -> Result<Result<BTreeSet<Approval>, Fault>, StoreFault> {
     if let Err(fault) = text::check_shape(text) {
         return Ok(Err(fault));

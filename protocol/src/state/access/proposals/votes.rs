@@ -15,19 +15,20 @@ use crate::state::access::suspensions;
 use crate::state::keys::ceremonies;
 use crate::state::records;
 
-/// A client's part in one proposal. The default has none.
+/// A client's eligibility to vote on one proposal. The default is not eligible.
 #[derive(Default)]
 pub(super) struct Voter {
-    /// The groups through which it votes.
+    /// The groups through which the client votes.
     groups: BTreeSet<Name>,
     is_requester: bool,
     is_suspended: bool,
-    /// Whether the proposal [is left to consent](is_left_to_consent), and this client can give that.
-    pub(super) may_consent: bool,
+    /// Whether the proposal [awaits a second person](awaits_second_person), and this client can be that person.
+    pub(super) may_be_second_person: bool,
 }
 
 impl Voter {
-    /// A removed client and a session have no part. A tenant's client has one only if the proposal is about that tenant.
+    /// The eligibility of the client with identity `key`. Removed clients and sessions cannot vote. A tenant's client
+    /// can vote only on a proposal about that tenant.
     pub(super) fn of(tables: &impl Tables, key: &PublicKey, record: &ProposalRecord) -> Result<Self, StoreFault> {
         // The votes of a former identity would let one client count twice.
         let Some(client) = records::client_of(tables, key)?.filter(|now| now.key == *key) else {
@@ -39,30 +40,35 @@ impl Voter {
             groups.clear();
         }
         let is_requester = acts_for(tables, &record.client, key)?;
-        let may_consent = is_left_to_consent(record)?
+        let may_be_second_person = awaits_second_person(record)?
             && !is_requester
             && (client.is_administrator() || suspensions::is_approver(tables, &groups)?);
-        Ok(Self { groups, is_requester, is_suspended: suspensions::is_suspended(tables, &client.name)?, may_consent })
+        Ok(Self {
+            groups,
+            is_requester,
+            is_suspended: suspensions::is_suspended(tables, &client.name)?,
+            may_be_second_person,
+        })
     }
 
-    /// Whether its vote counts towards a rule.
+    /// Whether the client's vote counts towards an approval rule.
     pub(super) fn counts_for(&self, approval: &Approval) -> bool {
         self.groups.contains(&approval.group) && (approval.requester_counts || !self.is_requester)
     }
 
-    /// Whether its vote counts towards any rule of a proposal, or as its consent.
+    /// Whether the client's vote counts towards any rule of a proposal, or as the second person.
     pub(super) fn counts(&self, record: &ProposalRecord) -> bool {
-        self.may_consent || record.approvals.iter().any(|approval| self.counts_for(approval))
+        self.may_be_second_person || record.approvals.iter().any(|approval| self.counts_for(approval))
     }
 
     /// Whether the proposal asks for the vote of this client, or of one of its groups.
     pub(super) fn is_asked(&self, record: &ProposalRecord) -> bool {
-        self.may_consent || record.approvals.iter().any(|approval| self.groups.contains(&approval.group))
+        self.may_be_second_person || record.approvals.iter().any(|approval| self.groups.contains(&approval.group))
     }
 
-    /// Of a suspended client, only the approval of a remedy counts.
-    fn is_heard(&self, record: &ProposalRecord, voice: Voice) -> Result<bool, StoreFault> {
-        Ok(!self.is_suspended || (voice != Voice::Against && record.is_remedy()?))
+    /// Whether a vote is counted at all. A suspended client's vote is, only if it approves a remedy.
+    fn is_counted(&self, record: &ProposalRecord, vote: Voice) -> Result<bool, StoreFault> {
+        Ok(!self.is_suspended || (vote != Voice::Against && record.is_remedy()?))
     }
 }
 
@@ -87,7 +93,7 @@ impl Tally {
 }
 
 /// Whether a proposal waits only because its requester was suspended. One other administrator or approver decides it.
-pub(super) fn is_left_to_consent(record: &ProposalRecord) -> Result<bool, StoreFault> {
+pub(super) fn awaits_second_person(record: &ProposalRecord) -> Result<bool, StoreFault> {
     Ok(record.approvals.is_empty() && ceremonies::of_request(&record.request)?.is_none())
 }
 
@@ -102,31 +108,31 @@ pub(super) fn count(tables: &impl Tables, record: &mut ProposalRecord) -> Result
             record.confirmations.insert(participant, spoken);
         }
     }
-    for (client, voice) in std::mem::take(&mut record.voices) {
+    for (client, vote) in std::mem::take(&mut record.voices) {
         let voter = Voter::of(tables, &client, record)?;
-        if !voter.is_heard(record, voice)? {
+        if !voter.is_counted(record, vote)? {
             continue;
         }
-        if voter.may_consent || ceremony.as_ref().is_some_and(|ceremony| ceremony.has(&client)) {
-            record.voices.insert(client, voice);
+        if voter.may_be_second_person || ceremony.as_ref().is_some_and(|ceremony| ceremony.has(&client)) {
+            record.voices.insert(client, vote);
         }
         for approval in record.approvals.iter().filter(|approval| voter.counts_for(approval)) {
-            match voice {
+            match vote {
                 Voice::Against => no.add(approval),
                 // The second-factor rule was added after this vote.
                 Voice::For if approval.second_factor => continue,
                 Voice::For | Voice::Confirmed => yes.add(approval),
             }
-            record.voices.insert(client, voice);
+            record.voices.insert(client, vote);
         }
     }
     Ok((yes, no))
 }
 
-/// Whether somebody other than a suspended requester has approved, after [`count`]. It is true if the requester is active:
-/// then a rule may let it approve alone.
+/// Whether somebody other than a suspended requester has approved. Call it after [`count`]. Always true for an active
+/// requester, whom a rule may allow to approve alone.
 pub(super) fn has_second_person(tables: &impl Tables, record: &ProposalRecord) -> Result<bool, StoreFault> {
     let Some(requester) = records::client_of(tables, &record.client)? else { return Ok(true) };
-    let is_second = |(client, voice): (&PublicKey, &Voice)| *client != requester.key && *voice != Voice::Against;
-    Ok(!suspensions::is_suspended(tables, &requester.name)? || record.voices.iter().any(is_second))
+    Ok(!suspensions::is_suspended(tables, &requester.name)?
+        || record.voices.iter().any(|(client, vote)| *client != requester.key && *vote != Voice::Against))
 }

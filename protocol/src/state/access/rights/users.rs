@@ -32,7 +32,8 @@ pub struct KeyUser {
 }
 crate::wire_struct!(KeyUser { label, uses });
 
-/// Those who may use a key directly, in a request without attributes. Roles on secrets are not considered.
+/// The clients and login roles that may use a key directly, in a request without attributes. Roles on secrets are not
+/// considered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct KeyUsers {
@@ -43,6 +44,7 @@ pub struct KeyUsers {
 }
 crate::wire_struct!(KeyUsers { users, is_complete });
 
+/// The policy actions that use a key with this purpose.
 const fn uses(purpose: KeyPurpose) -> &'static [&'static str] {
     match purpose {
         KeyPurpose::Sign => &["sign"],
@@ -94,7 +96,7 @@ pub(crate) fn users_of(tables: &impl Tables, cx: &Query<'_>, name: &Name) -> Res
         let mut uses = BTreeMap::new();
         for verb in verbs {
             let decision = principal.case_on_key(verb, &subject)?.decide(&circumstances);
-            if decision.permitted || decision.lacks_factor || !decision.approvals.is_empty() {
+            if decision.is_attainable() {
                 uses.insert((*verb).to_owned(), decision);
             }
         }

@@ -28,7 +28,7 @@ pub fn foresee(
 
 fn find_decision(tables: &Transaction<'_>, body: &RequestBody<Command>) -> Result<Decision, Stop> {
     let Command::Action(Action::CheckPolicy { client, action, key, at_ms }) = &body.action else {
-        return refuse(ErrorCode::InvalidArgument, "the request asks for something else than the call");
+        return refuse(ErrorCode::InvalidArgument, "the request is not a policy check");
     };
     let Some(client) = read::<ClientRecord>(tables, &schema::client(client))? else {
         return refuse(ErrorCode::NotFound, format!("there is no client `{client}`"));
@@ -36,8 +36,12 @@ fn find_decision(tables: &Transaction<'_>, body: &RequestBody<Command>) -> Resul
     let cluster = records::cluster(tables)?;
     let subject = match (Rules::of(cluster.state_version)?.policies.is_about_key(action), key) {
         (None, _) => return refuse(ErrorCode::InvalidArgument, format!("policies know no action `{action}`")),
-        (Some(true), None) => return refuse(ErrorCode::InvalidArgument, format!("to {action}, a key is named")),
-        (Some(false), Some(_)) => return refuse(ErrorCode::InvalidArgument, format!("`{action}` is about no key")),
+        (Some(true), None) => {
+            return refuse(ErrorCode::InvalidArgument, format!("`{action}` applies to a key: name one"));
+        }
+        (Some(false), Some(_)) => {
+            return refuse(ErrorCode::InvalidArgument, format!("`{action}` applies to the cluster: do not name a key"));
+        }
         (Some(false), None) => Subject::Cluster(cluster.name),
         // An import takes over the name of a key that never had a version.
         (Some(true), Some(name))
@@ -66,14 +70,20 @@ fn find_decision(tables: &Transaction<'_>, body: &RequestBody<Command>) -> Resul
     let record = secret.as_ref().map(|path| secrets::record(tables, path)).transpose()?.flatten();
     let secret = secret.as_ref().map(|path| SecretAt { path, record: record.as_ref(), time_ms: circumstances.time_ms });
     let principal = Principal::of(tables, &client)?;
-    let decide = |verb| principal.case(tables, verb, &subject, secret).map(|case| case.decide_at(&circumstances, path));
-    let decision = decide(action)?;
-    // An import also creates or rotates the key.
-    Ok(match &subject {
-        Subject::Key(KeyFacts { state: None, .. }) if action == IMPORT => decision.and(decide("create key")?),
-        Subject::Key(_) if action == IMPORT => decision.and(decide(ROTATE)?),
-        _ => decision,
-    })
+    let mut decision = principal.case(tables, action, &subject, secret)?.decide_at(&circumstances, path);
+    if let Some(implied) = implied_by_import(action, &subject) {
+        decision = decision.and(principal.case(tables, implied, &subject, secret)?.decide_at(&circumstances, path));
+    }
+    Ok(decision)
+}
+
+/// The second action that an import needs: it creates a missing key, or rotates an existing one.
+fn implied_by_import(action: &str, subject: &Subject) -> Option<&'static str> {
+    match subject {
+        Subject::Key(KeyFacts { state: None, .. }) if action == IMPORT => Some("create key"),
+        Subject::Key(_) if action == IMPORT => Some(ROTATE),
+        _ => None,
+    }
 }
 
 /// The attribute of a policy check that holds the path of a secret or of a derived key.
