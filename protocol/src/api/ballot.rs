@@ -37,10 +37,10 @@ impl Ballot {
     /// Whether a majority of these voters follow the leader. Its own vote needs no signature, since it claims to lead.
     #[must_use]
     pub fn elects(&self, voters: &BTreeMap<NodeId, PublicKey>, cluster: &ClusterId, grants: &Grants) -> bool {
-        let follows = |(node, key): &(&NodeId, &PublicKey)| {
+        let followers = voters.iter().filter(|(node, key)| {
             **node == self.leader || grants.get(node).is_some_and(|grant| self.verifies(key, cluster, grant))
-        };
-        is_majority(voters.iter().filter(follows).count(), voters.len())
+        });
+        is_majority(followers.count(), voters.len())
     }
 }
 

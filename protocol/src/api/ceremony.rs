@@ -65,7 +65,7 @@ pub struct Facts {
 fn verify_recorded(cluster: &ClusterId, spoken: &Spoken, what: &str) -> Result<VerifiedRequest<Command>, String> {
     let verified =
         spoken.request.verify_command(cluster).and_then(|good| good.check_time(spoken.time_ms).map(|()| good));
-    verified.map_err(|refusal| format!("{what} does not hold: {}", refusal.message))
+    verified.map_err(|refusal| format!("{what} is invalid: {}", refusal.message))
 }
 
 impl Record {
@@ -86,10 +86,10 @@ impl Record {
         let Some(Action::CreateKey { name, plan: roster, ceremony: Some(ceremony), .. }) =
             plan.body().action.as_action()
         else {
-            return Err("the plan is no request for a key before witnesses".to_owned());
+            return Err("the plan is not a request to create a key with a ceremony".to_owned());
         };
         if !ceremony.has(&planned_by) {
-            return Err("the plan was signed by nobody who takes part".to_owned());
+            return Err("the plan was not signed by a participant".to_owned());
         }
         let key = plan.key_id();
         self.check_certificate(followed, name, &key, roster)?;
@@ -156,7 +156,7 @@ impl Record {
             return Err("not every holder was attested, or somebody else was".to_owned());
         }
         for (node, spoken) in &self.attestations {
-            let what = format!("what was said of node {node}");
+            let what = format!("the attestation of node {node}");
             let request = verify_recorded(cluster, spoken, &what)?;
             let body = request.body();
             let release = ceremony.release.clone();
@@ -165,7 +165,7 @@ impl Record {
                 || body.key != Some(*key)
                 || !ceremony.answers(&body.client, *node)
             {
-                return Err(format!("{what} is another check value or release, or said by somebody else"));
+                return Err(format!("{what} names another check value or release, or was signed by somebody else"));
             }
         }
         Ok(())
@@ -187,7 +187,7 @@ impl Anchor {
             return Err("the anchor is that of another record, or by somebody else".to_owned());
         }
         if self.outcome != (Outcome::CeremonyClosed { key, record: *record }) {
-            return Err("the anchor has another outcome than that it was taken".to_owned());
+            return Err("the anchor's outcome does not show that the ceremony was closed with this record".to_owned());
         }
         let claim = Claim::Request(&self.request, &self.outcome, self.report.index);
         let checked = self.report.check(&Expected { cluster, followed, claim });

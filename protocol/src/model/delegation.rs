@@ -434,16 +434,20 @@ impl Record {
                     invalid(format!("path is already in use at {first}/"))
                 }
                 segments if segments.iter().any(|segment| matches!(*segment, "" | "." | "..")) => {
-                    invalid("no segment of a mount's path is empty, `.` or `..`".to_owned())
+                    invalid("no segment of a mount's path may be empty, `.` or `..`".to_owned())
                 }
                 _ => Ok(()),
             },
-            Self::Role(role) if role.name.as_str().contains('/') => invalid("a role's name has no slash".to_owned()),
+            Self::Role(role) if role.name.as_str().contains('/') => {
+                invalid("a role's name must not contain a slash".to_owned())
+            }
             Self::Role(role) if check_subject(role.login_name()).is_err() => {
                 invalid(format!("a role id has 1 to {} bytes, and no control characters", limits::SUBJECT_BYTES))
             }
             Self::Role(role) => check_policy_count(&role.policies),
-            Self::SecretId(SecretId { uses_left: Some(0), .. }) => invalid("the secret id has no use".to_owned()),
+            Self::SecretId(SecretId { uses_left: Some(0), .. }) => {
+                invalid("the secret id must allow at least one use".to_owned())
+            }
             Self::SecretId(_) => Ok(()),
         }
     }

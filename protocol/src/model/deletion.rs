@@ -46,11 +46,17 @@ pub(crate) fn check_wait(wait_ms: u64) -> Result<(), Refusal> {
 /// Whether a name is one that the agent gives to the successor or companion of a key: the key's name with a slash and
 /// eight hexadecimal digits or with the companion's suffix, shortened with a hash where that is too long.
 pub(crate) fn is_child_name(name: &Name, parent: &Name) -> bool {
-    let is_hex = |text: &str, digits| text.len() == digits && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let is_suffix = |rest: &str| rest == COMPANION_SUFFIX || rest.strip_prefix('/').is_some_and(|id| is_hex(id, 8));
-    let is_whole = name.as_str().strip_prefix(parent.as_str()).is_some_and(is_suffix);
+    let is_whole = name.as_str().strip_prefix(parent.as_str()).is_some_and(is_child_suffix);
     let is_shortened = name.as_str().rsplit_once('.').is_some_and(|(kept, hash)| {
         name.as_str().len() == limits::NAME_BYTES && is_hex(hash, 24) && format!("{parent}/").starts_with(kept)
     });
     is_whole || is_shortened
+}
+
+fn is_child_suffix(suffix: &str) -> bool {
+    suffix == COMPANION_SUFFIX || suffix.strip_prefix('/').is_some_and(|id| is_hex(id, 8))
+}
+
+fn is_hex(text: &str, digits: usize) -> bool {
+    text.len() == digits && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }

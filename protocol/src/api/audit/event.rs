@@ -293,23 +293,25 @@ impl Wanted {
     /// [`StoreFault`] when the tables cannot be read.
     pub fn is_by(&self, tables: &impl Tables, identity: Option<&PublicKey>) -> Result<bool, StoreFault> {
         let Some(session) = identity.filter(|_| !self.is_of(identity)) else { return Ok(self.is_of(identity)) };
-        // A name stands for every identity that has had it, and a public key for itself.
-        let is_wanted = |key: &PublicKey| {
-            let Some(text) = &self.filter.client else { return Ok(true) };
-            // Registering a removed identity again must not hide what it did under its earlier name.
-            let names =
-                [read(tables, &schema::client_name(key))?, removals::removed(tables, key)?.map(|removed| removed.name)];
-            Ok::<_, StoreFault>(self.client == Some(*key) || names.iter().flatten().any(|name| name.as_str() == text))
-        };
         Ok(match owner_of(tables, session)? {
-            Some(Owner::Client { key, .. }) => is_wanted(&key)?,
+            Some(Owner::Client { key, .. }) => self.is_wanted_client(tables, &key)?,
             Some(Owner::Delegate(delegate)) => {
-                self.filter.client == Some(delegate.label()) || is_wanted(&delegate.key)?
+                self.filter.client == Some(delegate.label()) || self.is_wanted_client(tables, &delegate.key)?
             }
             Some(subject @ Owner::Subject { .. }) => self.filter.client == Some(subject.label()),
-            None => is_wanted(session)?,
+            None => self.is_wanted_client(tables, session)?,
         })
     }
+    /// Whether the filter names the client with this identity. A name stands for every identity that has had it, and a
+    /// public key for itself.
+    fn is_wanted_client(&self, tables: &impl Tables, key: &PublicKey) -> Result<bool, StoreFault> {
+        let Some(text) = &self.filter.client else { return Ok(true) };
+        // Registering a removed identity again must not hide what it did under its earlier name.
+        let names =
+            [read(tables, &schema::client_name(key))?, removals::removed(tables, key)?.map(|removed| removed.name)];
+        Ok(self.client == Some(*key) || names.iter().flatten().any(|name| name.as_str() == text))
+    }
+
     /// Whether a refused or a successful outcome matches.
     #[must_use]
     pub const fn takes_end(&self, refused: bool) -> bool {

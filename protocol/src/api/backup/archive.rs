@@ -15,7 +15,7 @@ use crate::sharing::escrow::custodian::{Custodian, Custody};
 use crate::sharing::escrow::dealing::{Dealing, Resharing, Target};
 use crate::sharing::escrow::envelope::OpeningKey;
 use crate::sharing::generate::ShareSecret;
-use crate::state::backup::snapshot::{Lineage, Snapshot};
+use crate::state::backup::snapshot::{Lineage, SavedKey, Snapshot};
 
 impl Manifest {
     /// The hash of the parts of a file.
@@ -49,8 +49,9 @@ impl SignedManifest {
     /// Like [`Self::verify`], given the digest of the state in either format.
     pub(super) fn verify_digest(&self, followed: &Followed, state: &Digest) -> Result<(), Refusal> {
         let Self { manifest, signatures } = self;
-        let is_signed = |key: &PublicKey, signature: &Signature| manifest.is_signed_by(key, signature);
-        check_voters(followed, &manifest.origin, manifest.membership, signatures, is_signed)?;
+        check_voters(followed, &manifest.origin, manifest.membership, signatures, |key, signature| {
+            manifest.is_signed_by(key, signature)
+        })?;
         if *state != manifest.snapshot {
             return unverified("the keys, clients, policies or secrets differ from those that the voters signed for");
         }
@@ -157,25 +158,7 @@ impl Archive {
         let verified = VerifiedArchive { archive: self, custody, followed, target };
         let keys = self.snapshot.keys.iter().map(|key| (key.record.id, key)).collect_map();
         for part in &self.parts {
-            let core = &part.certificate.core;
-            let members = |version| verified.followed.at(version).map(|membership| &membership.members);
-            if let Err(error) = part.certificate.verify_under(&manifest.origin.cluster, members) {
-                return unverified(format!("{}: {error}", part.label()));
-            }
-            let key = keys.get(&core.key).filter(|key| key.record.name == core.name);
-            if key
-                .and_then(|key| key.versions.get(&core.version))
-                .is_none_or(|saved| saved.public_key != core.public_key)
-            {
-                return unverified(format!("{} is not the one in the snapshot", part.label()));
-            }
-            let sharing = part.resharing().result(&verified.target).map_err(|bad| verified.blame(part, &bad))?;
-            if sharing.threshold != custody.threshold {
-                return unverified(format!(
-                    "{} was dealt with another threshold than the custodians have",
-                    part.label()
-                ));
-            }
+            verified.check_part(part, keys.get(&part.certificate.core.key).copied())?;
             progress();
         }
         Ok(verified)
@@ -256,6 +239,25 @@ impl<'a> VerifiedArchive<'a> {
         let manifest = self.archive.signed.manifest.clone();
         let signature = key.sign_tagged(RECEIPT, &manifest.origin.cluster, manifest.digest().as_bytes());
         Ok(Receipt { manifest, custodian: self.custodian(key)?.0, signature })
+    }
+
+    /// Checks a part's certificate, that `saved`, the snapshot's key with its id, has this version, and that its
+    /// dealings give the custodians a sharing with their threshold.
+    fn check_part(&self, part: &Part, saved: Option<&SavedKey>) -> Result<(), Refusal> {
+        let core = &part.certificate.core;
+        let members = |version| self.followed.at(version).map(|membership| &membership.members);
+        if let Err(error) = part.certificate.verify_under(&self.target.cluster, members) {
+            return unverified(format!("{}: {error}", part.label()));
+        }
+        let version = saved.filter(|key| key.record.name == core.name).and_then(|key| key.versions.get(&core.version));
+        if version.is_none_or(|version| version.public_key != core.public_key) {
+            return unverified(format!("{} is not the one in the snapshot", part.label()));
+        }
+        let sharing = part.resharing().result(&self.target).map_err(|bad| self.blame(part, &bad))?;
+        if sharing.threshold != self.custody.threshold {
+            return unverified(format!("{} was dealt with another threshold than the custodians have", part.label()));
+        }
+        Ok(())
     }
 
     fn blame(&self, part: &Part, dealers: &[NodeId]) -> Refusal {

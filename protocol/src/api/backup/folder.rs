@@ -6,7 +6,7 @@ use super::archive::{Part, check_voters};
 use crate::base::collect::CollectMap as _;
 use crate::base::error::Refusal;
 use crate::base::id::{ClusterId, Digest, Epoch, Name, NodeId};
-use crate::base::identity::{Identity, PublicKey, Signature, tagged_hash};
+use crate::base::identity::{Identity, Signature, tagged_hash};
 use crate::base::wire::encode;
 use crate::command::membership::Followed;
 use crate::format::v1::certificate::CertificateCore;
@@ -41,8 +41,9 @@ impl StateFile {
     /// `verification_failed` with the cause.
     pub fn verify(&self) -> Result<(), Refusal> {
         let Self { lineage, manifest, signatures, increment } = self;
-        let is_signed = |key: &PublicKey, signature: &Signature| manifest.is_signed_by(key, signature);
-        check_voters(&lineage.follow()?, &manifest.origin, manifest.membership, signatures, is_signed)?;
+        check_voters(&lineage.follow()?, &manifest.origin, manifest.membership, signatures, |key, signature| {
+            manifest.is_signed_by(key, signature)
+        })?;
         if increment.digest() != manifest.increment {
             return unverified("its content differs from what the voters signed for");
         }

@@ -113,19 +113,11 @@ impl LaterChanges {
             if !key.live_versions().all(|(number, _)| is_known(number)) {
                 self.extended_keys.insert(name.clone());
             }
-            let is_reconfigured = |old: &KeyEntry| {
-                old.saved.record.policy != key.saved.record.policy
-                    || old.extras.deletion.rules != key.extras.deletion.rules
-                    || old.extras.earlier.rule != key.extras.earlier.rule
-                    || (key.extras.is_excluded && !old.extras.is_excluded)
-                    || (key.extras.is_post_quantum && !old.extras.is_post_quantum)
-                    || key.schedules.iter().any(|action| !old.schedules.contains(action))
-            };
             match before.and_then(|before| Withdrawal::between(before, key)) {
                 Some(withdrawal) => self.withdrawn_keys.insert(name.clone(), withdrawal),
                 None => self.withdrawn_keys.remove(name),
             };
-            mark(&mut self.reconfigured_keys, name, before.is_some_and(is_reconfigured));
+            mark(&mut self.reconfigured_keys, name, before.is_some_and(|old| is_reconfigured(old, key)));
         }
         if let Some((old, new)) = restored.rules.as_ref().zip(later.rules.as_ref()) {
             self.compare_rules(old, new);
@@ -332,6 +324,17 @@ fn mark(names: &mut BTreeSet<Name>, name: &Name, is_changed: bool) {
     } else {
         names.remove(name);
     }
+}
+
+/// Whether a later state gives a key other rules, an exclusion from backups, post-quantum versions or a new scheduled
+/// action.
+fn is_reconfigured(old: &KeyEntry, new: &KeyEntry) -> bool {
+    old.saved.record.policy != new.saved.record.policy
+        || old.extras.deletion.rules != new.extras.deletion.rules
+        || old.extras.earlier.rule != new.extras.earlier.rule
+        || (new.extras.is_excluded && !old.extras.is_excluded)
+        || (new.extras.is_post_quantum && !old.extras.is_post_quantum)
+        || new.schedules.iter().any(|action| !old.schedules.contains(action))
 }
 
 /// Whether a later state lets fewer clients read a secret, or has deleted or disabled one of the versions that it had.

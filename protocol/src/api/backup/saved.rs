@@ -14,7 +14,7 @@ use crate::model::lifecycle::KeyState;
 use crate::state::backup::additions::{Additions, KeyAdditions, RuleAdditions};
 use crate::state::backup::increment::{Increment, KeyEntry, RulesEntry, SecretEntry};
 use crate::state::backup::restore::supplement::{KeyExtras, Supplement, SupplementAdditions};
-use crate::state::backup::snapshot::{SavedKey, SavedVersion, Snapshot};
+use crate::state::backup::snapshot::{SavedKey, SavedVersion, Snapshot, is_kept};
 use crate::state::backup::updates::Updater;
 
 /// Where a state comes from.
@@ -231,8 +231,8 @@ impl SavedState {
     /// have had.
     fn give_up_undealt(&mut self, dealt: &BTreeSet<VersionId>) {
         for SavedKey { record, versions, included, .. } in &mut self.snapshot.keys {
-            let was_kept = versions.values().any(|saved| saved.is_restorable(false));
-            for (number, saved) in versions.iter_mut().filter(|(_, saved)| saved.is_restorable(true)) {
+            let was_kept = versions.values().any(|saved| is_kept(saved.state));
+            for (number, saved) in versions.iter_mut().filter(|(_, saved)| saved.is_live()) {
                 let id = (record.id, *number);
                 let name = &record.name;
                 self.losses.push(match &self.provenance {
@@ -249,7 +249,7 @@ impl SavedState {
                 });
                 saved.state = KeyState::Destroyed;
             }
-            if was_kept && !versions.values().any(|saved| saved.is_restorable(true)) {
+            if was_kept && !versions.values().any(|saved| saved.is_live()) {
                 self.supplement.additions.steps.push(RestoreStep::LostKey(record.name.clone()));
             }
         }
@@ -272,38 +272,7 @@ pub fn choose(
         states.iter().enumerate().filter(|(_, (_, state))| state.term().is_none() || state.term() == last_term);
     let (position, _) = candidates.max_by_key(|(_, (_, state))| (state.origin.index, state.term().is_none()))?;
     let (name, mut chosen) = states.remove(position);
-    let mut notes = Vec::new();
-    if chosen.term().is_some() {
-        let own = chosen.snapshot.clone();
-        let own_next = chosen.supplement.additions.next_custodians.clone();
-        for (other, SavedState { snapshot, supplement, .. }) in &states {
-            let mut differences = differences(&own, snapshot);
-            let Supplement { keys, settings, tenancy, .. } = &chosen.supplement;
-            if (keys, settings, tenancy) != (&supplement.keys, &supplement.settings, &supplement.tenancy)
-                || chosen.supplement.additions.mount_keys != supplement.additions.mount_keys
-            {
-                differences.push("deletion rules, settings, tenants, login roles or mounts".to_owned());
-            }
-            if chosen.supplement.additions.owners != supplement.additions.owners {
-                differences.push("ACL policies or auth methods".to_owned());
-            }
-            if chosen.supplement.clients != supplement.clients {
-                differences.push("suspended or removed clients".to_owned());
-            }
-            if !differences.is_empty() {
-                notes.push(format!("{name} is newer than {other}, and is followed for: {}", differences.join(", ")));
-            }
-            if (&snapshot.custody, &snapshot.custodians) != (&own.custody, &own.custodians)
-                || supplement.additions.next_custodians != own_next
-            {
-                chosen.updater().forget_custodians();
-                notes.push(format!("{name} and {other} name different custodians, so none are restored"));
-            }
-            let included: BTreeSet<_> =
-                snapshot.keys.iter().filter(|key| key.included).map(|key| key.record.id).collect();
-            chosen.snapshot.keys.iter_mut().for_each(|key| key.included &= included.contains(&key.record.id));
-        }
-    }
+    let mut notes = if chosen.term().is_some() { cross_check(&name, &mut chosen, &states) } else { Vec::new() };
     chosen.promote_staged(dealt);
     // A custodian's copy of the folder may end earlier than another's.
     let others = states.into_iter().filter(|(_, state)| state.origin.index == chosen.origin.index);
@@ -312,6 +281,47 @@ pub fn choose(
     chosen.give_up_undealt(dealt);
     notes.append(&mut chosen.losses);
     Some((position, chosen, notes))
+}
+
+/// Compares the state from the directory of node `name` with those of the other dealers. Keeps its custodians and
+/// inclusions only where all agree, and returns notes on the differences.
+fn cross_check(name: &str, chosen: &mut SavedState, others: &[(String, SavedState)]) -> Vec<String> {
+    let own = chosen.snapshot.clone();
+    let own_next = chosen.supplement.additions.next_custodians.clone();
+    let mut notes = Vec::new();
+    for (other, SavedState { snapshot, supplement, .. }) in others {
+        let mut differences = differences(&own, snapshot);
+        differences.extend(supplement_differences(&chosen.supplement, supplement));
+        if !differences.is_empty() {
+            notes.push(format!("{name} is newer than {other}, and is followed for: {}", differences.join(", ")));
+        }
+        if (&snapshot.custody, &snapshot.custodians) != (&own.custody, &own.custodians)
+            || supplement.additions.next_custodians != own_next
+        {
+            chosen.updater().forget_custodians();
+            notes.push(format!("{name} and {other} name different custodians, so none are restored"));
+        }
+        let included: BTreeSet<_> = snapshot.keys.iter().filter(|key| key.included).map(|key| key.record.id).collect();
+        chosen.snapshot.keys.iter_mut().for_each(|key| key.included &= included.contains(&key.record.id));
+    }
+    notes
+}
+
+/// The kinds of state in which two supplements differ.
+fn supplement_differences(new: &Supplement, old: &Supplement) -> Vec<String> {
+    let mut differences = Vec::new();
+    if (&new.keys, &new.settings, &new.tenancy) != (&old.keys, &old.settings, &old.tenancy)
+        || new.additions.mount_keys != old.additions.mount_keys
+    {
+        differences.push("deletion rules, settings, tenants, login roles or mounts".to_owned());
+    }
+    if new.additions.owners != old.additions.owners {
+        differences.push("ACL policies or auth methods".to_owned());
+    }
+    if new.clients != old.clients {
+        differences.push("suspended or removed clients".to_owned());
+    }
+    differences
 }
 
 /// The keys that are new or changed in `new`, and all clients, rules and secrets that differ.

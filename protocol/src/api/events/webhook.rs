@@ -80,18 +80,18 @@ impl Message<'_> {
     /// Whether one of the signatures in the header was made with a secret.
     #[must_use]
     pub fn is_signed_with(&self, secret: &Secret, header: &str) -> bool {
-        let is_good =
-            |signature: &[u8]| self.authenticated(secret).is_some_and(|mac| mac.verify_slice(signature).is_ok());
-        signatures(header, BY_SECRET).any(|signature| is_good(&signature))
+        signatures(header, BY_SECRET)
+            .any(|signature| self.authenticated(secret).is_some_and(|mac| mac.verify_slice(&signature).is_ok()))
     }
 
     /// Whether the header has a valid signature by this node, which attributes the body to that member.
     #[must_use]
     pub fn is_signed_by(&self, node: &PublicKey, header: &str) -> bool {
-        let is_good = |signature: [u8; 64]| node.verifies_raw(&self.content(), &Signature::from_bytes(signature));
         // Domain separation: nothing else that an identity signs has this prefix.
         self.id.starts_with(PREFIX)
-            && signatures(header, BY_IDENTITY).filter_map(|bytes| bytes.try_into().ok()).any(is_good)
+            && signatures(header, BY_IDENTITY)
+                .filter_map(|bytes| bytes.try_into().ok())
+                .any(|signature| node.verifies_raw(&self.content(), &Signature::from_bytes(signature)))
     }
 }
 

@@ -109,6 +109,15 @@ impl CertificateCore {
             if suite.spec().has_holder_keys { quorum::is_well_formed(&keys) } else { keys.is_empty() }
         })
     }
+    /// Whether the roster, holders, threshold and verifying shares fit together.
+    fn is_well_formed(&self) -> bool {
+        let distinct: BTreeSet<NodeId> = self.roster.iter().copied().collect();
+        distinct.len() == self.roster.len()
+            && self.has_all_words()
+            && Threshold::new(self.threshold.get(), self.roster.len()) == Some(self.threshold)
+            && enough_holders(&self.roster, &self.holders, self.threshold)
+    }
+
     /// The verifying share of a node of the roster; on a Weierstrass curve, its x coordinate. None for RSA.
     #[must_use]
     pub fn verifying_share(&self, node: NodeId) -> Option<&[u8; 32]> {
@@ -265,12 +274,7 @@ impl KeyCertificate {
         let at = |version: u64| members(version).ok_or(CertificateError::Membership(version));
         let begun = at(core.membership)?;
         let activated = at(activated)?;
-        let roster: BTreeSet<NodeId> = core.roster.iter().copied().collect();
-        let shape = roster.len() == core.roster.len()
-            && core.has_all_words()
-            && Threshold::new(core.threshold.get(), core.roster.len()) == Some(core.threshold)
-            && enough_holders(&core.roster, &core.holders, core.threshold);
-        if !shape {
+        if !core.is_well_formed() {
             return Err(CertificateError::Shape);
         }
         self.verify_votes(begun)?;

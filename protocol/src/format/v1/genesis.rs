@@ -213,6 +213,13 @@ pub struct NewStore {
 crate::wire_struct!(NewStore { node, store, signature });
 
 impl NewStore {
+    /// Whether a member of `genesis` signed this statement for a start at `state_version`.
+    fn verifies(&self, genesis: &Genesis, cluster: &ClusterId, state_version: u32) -> bool {
+        let member = genesis.members.get(&self.node);
+        let payload = Self::payload_for(self.node, self.store, state_version);
+        member.is_some_and(|member| member.key.verifies(Domain::Start, cluster, &payload, &self.signature))
+    }
+
     /// The bytes that are signed to start a cluster at state version 1.
     #[must_use]
     pub fn payload(node: NodeId, store: StoreId) -> Vec<u8> {
@@ -255,13 +262,9 @@ impl StartCertificate {
         if signed != genesis.voters() || self.answers.len() != signed.len() {
             return Err(WireError::Invalid("a start certificate: it must hold exactly the voters of genesis"));
         }
-        let is_signed = |answer: &NewStore, version| {
-            let member = genesis.members.get(&answer.node);
-            let payload = NewStore::payload_for(answer.node, answer.store, version);
-            member.is_some_and(|member| member.key.verifies(Domain::Start, &cluster, &payload, &answer.signature))
-        };
         let mut versions = (FIRST_STATE_VERSION..=STATE_VERSION).rev();
-        let agreed = versions.find(|version| self.answers.iter().all(|answer| is_signed(answer, *version)));
+        let agreed =
+            versions.find(|version| self.answers.iter().all(|answer| answer.verifies(genesis, &cluster, *version)));
         agreed.ok_or(WireError::Invalid("a signature in a start certificate"))
     }
     /// The store id that was certified for a node.

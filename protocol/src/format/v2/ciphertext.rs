@@ -53,8 +53,9 @@ impl Ciphertext {
     /// # Errors
     /// `verification_failed`.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Refusal> {
-        let malformed =
-            |why: &str| Refusal::new(ErrorCode::VerificationFailed, format!("this is no Symbolon ciphertext: {why}"));
+        let malformed = |why: &str| {
+            Refusal::new(ErrorCode::VerificationFailed, format!("this is not a Symbolon ciphertext: {why}"))
+        };
         let (head, body) = match bytes.split_at_checked(Self::OVERHEAD - TAG_BYTES) {
             Some(([FORMAT, head @ ..], body)) if body.len() >= TAG_BYTES => (head, body),
             _ if bytes.len() < Self::OVERHEAD => return Err(malformed("it is too short")),

@@ -16,6 +16,11 @@ pub struct Checkpoint {
 }
 crate::wire_struct!(Checkpoint { origins });
 
+/// Whether a pattern spells out every kind of white space and `+` that an origin contains.
+fn names_discouraged_characters(pattern: &Pattern, origin: &str) -> bool {
+    origin.chars().filter(|c| c.is_whitespace() || *c == '+').all(|c| pattern.as_str().contains(c))
+}
+
 impl Typed for Checkpoint {
     fn name(&self) -> &'static str {
         "checkpoint"
@@ -43,9 +48,7 @@ impl Typed for Checkpoint {
         }
         allow(&self.origins, "origin", origin)?;
         // C2SP discourages these characters, so a wildcard alone does not admit them.
-        let discouraged = || origin.chars().filter(|c| c.is_whitespace() || *c == '+');
-        let names_them = |pattern: &Pattern| discouraged().all(|c| pattern.as_str().contains(c));
-        if self.origins.iter().any(|pattern| pattern.covers(origin) && names_them(pattern)) {
+        if self.origins.iter().any(|pattern| pattern.covers(origin) && names_discouraged_characters(pattern, origin)) {
             return Ok(());
         }
         Err(Violation::from("its origin holds a space or `+`, and the pattern that matches it does not"))

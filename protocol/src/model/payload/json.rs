@@ -28,11 +28,11 @@ pub(super) type Object = BTreeMap<String, Json>;
 pub(super) fn object(bytes: &[u8], what: &str) -> Checked<Object> {
     // Surrounding white space is valid JSON, but is refused so that a payload cannot be extended.
     if !(bytes.starts_with(b"{") && bytes.ends_with(b"}")) {
-        return Err(Violation::from(format!("{what} is no JSON object")));
+        return Err(Violation::from(format!("{what} is not a JSON object")));
     }
     match serde_json::from_slice(bytes) {
         Ok(Json::Object(object)) => Ok(object),
-        Ok(_) => Err(Violation::from(format!("{what} is no JSON object"))),
+        Ok(_) => Err(Violation::from(format!("{what} is not a JSON object"))),
         Err(error) => Err(Violation::from(format!("{what} is not strict JSON: {error}"))),
     }
 }
@@ -104,10 +104,10 @@ impl<'de> Visitor<'de> for JsonVisitor {
         let mut object = Object::new();
         while let Some((name, value)) = members.next_entry::<String, Json>()? {
             if name.contains('\0') {
-                return Err(A::Error::custom("a name holds a NUL, which some take for its end"));
+                return Err(A::Error::custom("a name contains a NUL, which some parsers take for its end"));
             }
             if object.insert(name, value).is_some() {
-                return Err(A::Error::custom("a name is there twice"));
+                return Err(A::Error::custom("a name occurs twice"));
             }
         }
         Ok(Json::Object(object))

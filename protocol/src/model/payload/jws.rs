@@ -88,7 +88,7 @@ impl Jws {
         };
         several.iter().try_for_each(|audience| match audience {
             Json::Text(audience) => allow(&self.audiences, "audience", audience),
-            _ => Err(Violation::from("`aud` holds something else than text")),
+            _ => Err(Violation::from("`aud` contains a value that is not text")),
         })
     }
 }
@@ -108,7 +108,7 @@ impl Typed for Jws {
         let header = part(parts.next(), "the header")?;
         let claims = part(parts.next(), "the claims")?;
         if parts.next().is_some() {
-            return Err(Violation::from("there is more behind the claims"));
+            return Err(Violation::from("data follows the claims"));
         }
         self.admit_header(signer, &header)?;
         allow(&self.issuers, "issuer", json::text(&claims, "iss")?)?;

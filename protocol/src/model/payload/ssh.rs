@@ -45,7 +45,7 @@ pub(super) fn own_key(r: &mut Reader<'_>, what: &'static str, signer: &Signer<'_
     if signer.key.has_public_key(&key) {
         return Ok(());
     }
-    Err(Violation::from(format!("{what} is another one than the key that is to sign")))
+    Err(Violation::from(format!("{what} is not the key that is to sign")))
 }
 
 /// Reads an exponent and a modulus, and returns them as X.509 encodes them.

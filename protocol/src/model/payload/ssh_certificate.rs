@@ -143,7 +143,7 @@ fn options<'a>(r: &mut Reader<'a>, what: &'static str) -> Checked<Vec<&'a str>> 
         let name = ssh::text(&mut list, what)?;
         list.bytes(what)?;
         if names.last().is_some_and(|last| *last >= name) {
-            return Err(Violation::from(format!("{what} are not in order, or one is there twice")));
+            return Err(Violation::from(format!("{what} are not in order, or one occurs twice")));
         }
         names.push(name);
     }
@@ -164,7 +164,7 @@ impl Typed for SshCertificate {
             return Err(Violation::from(format!("it is for a {}; allowed: {}", kind.name(), self.kind.name())));
         }
         if principals.is_empty() && !self.any_principal {
-            return Err(Violation::from("it names no principal, and so would be good for every one"));
+            return Err(Violation::from("it names no principal, and so would be valid for every principal"));
         }
         for principal in principals {
             allow(&self.principals, "principal", principal)?;

@@ -46,7 +46,7 @@ impl Typed for SshUserauth {
             return Err(Violation::from("its method is not publickey"));
         }
         if !bool::take(&mut r)? {
-            return Err(Violation::from("it is a question, which is not signed"));
+            return Err(Violation::from("it only asks whether a key is acceptable, and such a query is not signed"));
         }
         ssh::expect_any(&mut r, "the algorithm", ssh::names(signer)?.signatures)?;
         ssh::own_key(&mut r, "the user's key", signer)?;

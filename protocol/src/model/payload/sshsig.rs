@@ -32,7 +32,7 @@ impl Typed for Sshsig {
             _ => return Err(Violation::from("its hash is neither sha256 nor sha512")),
         };
         if r.bytes("the hash")?.len() != bytes {
-            return Err(Violation::from("its hash has another length than its name says"));
+            return Err(Violation::from("the length of its hash does not match the hash's name"));
         }
         r.finish()?;
         allow(&self.namespaces, "namespace", namespace)

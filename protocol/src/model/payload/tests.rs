@@ -15,7 +15,7 @@ use crate::format::v1::payload::ContentRule;
 const REFUSED: [(&str, &str); 4] = [
     ("certificate: without basicConstraints", "it has no basicConstraints"),
     ("certificate: for an address", "the IP address"),
-    ("certificate: for a mail address", "no DNS name"),
+    ("certificate: for a mail address", "not a DNS name"),
     ("certificate: of version 1", "not of version 3"),
 ];
 

@@ -231,7 +231,7 @@ fn check_form(signer: &Signer<'_>, certificate: &TbsCertificate) -> Checked {
     for extension in certificate.extensions().into_iter().flatten() {
         let id = extension.extn_id;
         if !seen.insert(id) {
-            return Err(Violation::from(format!("the extension {id} is there twice")));
+            return Err(Violation::from(format!("the extension {id} occurs twice")));
         }
         read::<Any>(extension.extn_value.as_bytes(), "an extension")?;
     }

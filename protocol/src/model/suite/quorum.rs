@@ -67,15 +67,17 @@ pub(super) fn verifies(key: &VerifyingKey, message: &[u8], parts: &[u8]) -> bool
     let (Some((t, digests)), (parts, [])) = (quorum_of(key), parts.as_chunks::<PART_BYTES>()) else { return false };
     let indices: Option<Vec<usize>> = parts.iter().map(|part| holder_index(digests, part)).collect();
     let signed = signed(key, message);
-    let is_valid = |part: &[u8; PART_BYTES]| {
-        let (public, signature) = part.split_at(KEY_BYTES);
-        let public = EncodedVerifyingKey::<MlDsa65>::try_from(public).ok();
-        public.zip(ml_dsa::Signature::try_from(signature).ok()).is_some_and(|(public, signature)| {
-            ml_dsa::VerifyingKey::<MlDsa65>::decode(&public).verify_with_context(&signed, &[], &signature)
-        })
-    };
     indices.is_some_and(|indices| indices.len() == t && indices.is_sorted_by(|a, b| a < b))
-        && parts.iter().all(is_valid)
+        && parts.iter().all(|part| is_valid_part(part, &signed))
+}
+
+/// Whether a part's signature over `signed` verifies under the ML-DSA key in that part.
+fn is_valid_part(part: &[u8; PART_BYTES], signed: &[u8]) -> bool {
+    let (public, signature) = part.split_at(KEY_BYTES);
+    let public = EncodedVerifyingKey::<MlDsa65>::try_from(public).ok();
+    public.zip(ml_dsa::Signature::try_from(signature).ok()).is_some_and(|(public, signature)| {
+        ml_dsa::VerifyingKey::<MlDsa65>::decode(&public).verify_with_context(signed, &[], &signature)
+    })
 }
 
 /// Joins the holders' parts in the order that verifiers expect.

@@ -38,7 +38,10 @@ pub(crate) fn anchor(tables: &mut Transaction<'_>, cluster: &ClusterRecord, anch
     check_signed(tables, cluster, anchor)?;
     if let Some(last) = anchor_of(tables, node)? {
         if last.sequence >= anchor.sequence {
-            return refuse(ErrorCode::WrongState, format!("the usage log of node {node} was anchored further on"));
+            return refuse(
+                ErrorCode::WrongState,
+                format!("the usage log of node {node} is already anchored at this record or a later one"),
+            );
         }
         if cluster.time_ms < last.time_ms.saturating_add(limits::ANCHOR_MS) {
             return refuse(ErrorCode::WrongState, format!("the usage log of node {node} was anchored a moment ago"));
@@ -87,10 +90,10 @@ impl Handler for UsageCommand {
 fn check_signed(tables: &impl Tables, cluster: &ClusterRecord, anchor: &Anchor) -> Result<(), Stop> {
     let node = anchor.node;
     let Some(member) = read::<Member>(tables, &schema::member(node))? else {
-        return refuse(ErrorCode::NotFound, format!("node {node} is no member of the cluster"));
+        return refuse(ErrorCode::NotFound, format!("node {node} is not a member of the cluster"));
     };
     if !anchor.verifies(&member.key, &cluster.cluster) {
-        return refuse(ErrorCode::BadSignature, "an anchor that its node did not sign");
+        return refuse(ErrorCode::BadSignature, "the anchor is not signed by its node");
     }
     Ok(())
 }

@@ -33,18 +33,8 @@ pub fn log_key(tables: &impl Tables) -> Result<Option<KeyRecord>, StoreFault> {
 
 /// Enforces the additional rules for the log key. The ordinary permission check has already passed.
 pub(crate) fn admit(tables: &impl Tables, client: &ClientRecord, body: &RequestBody<Command>) -> Result<(), Stop> {
-    if let Some(CreateKey { name, plan, policy, expires_ms, .. }) = body.action.creates_key() {
-        let is_named = name.as_str() == LOG_KEY;
-        if is_named != (body.purpose == Purpose::Checkpoint) {
-            let message = format!("the name `{LOG_KEY}` is that of the key which signs the history, and of no other");
-            return refuse(ErrorCode::InvalidArgument, message);
-        }
-        if !is_named {
-            return Ok(());
-        }
-        check_policy(policy)?;
-        check_no_expiry(expires_ms)?;
-        return check_administrator(client).and_then(|()| check_plan(plan));
+    if let Some(create) = body.action.creates_key() {
+        return admit_creation(client, body.purpose, &create);
     }
     let action = match &body.action {
         Command::Action(action) => action,
@@ -66,8 +56,26 @@ pub(crate) fn admit(tables: &impl Tables, client: &ClientRecord, body: &RequestB
     plan.map_or(Ok(()), check_plan)
 }
 
+/// Checks that a new key has the log key's name exactly if it has that purpose, and then that it follows the log key's
+/// rules.
+fn admit_creation(client: &ClientRecord, purpose: Purpose, create: &CreateKey<'_>) -> Result<(), Stop> {
+    let is_named = create.name.as_str() == LOG_KEY;
+    if is_named != (purpose == Purpose::Checkpoint) {
+        let message =
+            format!("the name `{LOG_KEY}` is reserved for the key that signs the history, which can have no other");
+        return refuse(ErrorCode::InvalidArgument, message);
+    }
+    if !is_named {
+        return Ok(());
+    }
+    check_policy(create.policy)?;
+    check_no_expiry(create.expires_ms)?;
+    check_administrator(client)?;
+    check_plan(create.plan)
+}
+
 fn refuse_withdrawal() -> Result<(), Stop> {
-    let message = "the key that signs the history is not taken away: `symbolon key rotate` puts another in its place";
+    let message = "the key that signs the history cannot be withdrawn: replace it with `symbolon key rotate`";
     refuse(ErrorCode::WrongState, message)
 }
 
@@ -90,7 +98,10 @@ fn check_policy(policy: &KeyPolicy) -> Result<(), Stop> {
     }
     refuse(
         ErrorCode::InvalidArgument,
-        format!("key `{LOG_KEY}` is not rotated by schedule, and has no age, limit, class or type"),
+        format!(
+            "key `{LOG_KEY}` cannot have automatic rotation, a maximum age, a grace period, a use or rate limit, \
+             a class or a payload rule"
+        ),
     )
 }
 

@@ -33,7 +33,7 @@ impl NextCustodians {
     pub(crate) fn import(&self, tables: &mut Transaction<'_>, cluster: &ClusterRecord) -> Result<(), Stop> {
         custody::required(tables, cluster.time_ms)?;
         self.custodians.iter().try_for_each(|custodian| custody::register(tables, custodian))?;
-        custody::set(tables, cluster, &self.custody, true)
+        custody::set(tables, cluster, &self.custody, custody::Onset::AfterDelay)
     }
 }
 

@@ -219,8 +219,11 @@ impl Handler for BackupCommand {
         match self {
             Self::Register(custodian) => custody::register(tables, custodian).map(|()| Change::Custodians),
             Self::SetCustodians(custody) => {
-                let is_relied_on = !included_keys(tables, u64::MAX)?.is_empty();
-                custody::set(tables, cluster, custody, is_relied_on)?;
+                let onset = match included_keys(tables, u64::MAX)?.as_slice() {
+                    [] => custody::Onset::AtOnce,
+                    _ => custody::Onset::AfterDelay,
+                };
+                custody::set(tables, cluster, custody, onset)?;
                 inclusions::include_data_keys(tables, cx).map(|()| Change::Custodians)
             }
             Self::CancelCustodians => custody::cancel(tables, cluster).map(|()| Change::Custodians),
@@ -229,9 +232,8 @@ impl Handler for BackupCommand {
                 inclusions::change(tables, cluster, &key, self)?;
                 Ok(Change::BackupInclusion { key: key.id })
             }
-            Self::Begin | Self::BeginUnattended => {
-                begin(tables, cx, *self == Self::BeginUnattended).map(|()| Change::BackupBegun)
-            }
+            Self::Begin => begin(tables, cx, Attendance::Attended).map(|()| Change::BackupBegun),
+            Self::BeginUnattended => begin(tables, cx, Attendance::Unattended).map(|()| Change::BackupBegun),
             Self::Confirm(receipt) => confirm(tables, cluster, receipt).map(|()| Change::BackupConfirmed),
             Self::Show { .. }
             | Self::Certificates { .. }
@@ -316,8 +318,17 @@ pub(crate) fn retime(tables: &mut Transaction<'_>, shift: clock::Shift) -> Resul
     Ok(())
 }
 
-/// Begins a backup, and records the versions that holders may deal for it. An unattended one has no key's approvals.
-fn begin(tables: &mut Transaction<'_>, cx: &Execution<'_>, is_unattended: bool) -> Result<(), Stop> {
+/// Whether the request that begins a backup has collected the approvals that its keys require.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Attendance {
+    /// The request has the approvals of every key that it covers.
+    Attended,
+    /// The request has no key's approvals, so keys that require any are left out.
+    Unattended,
+}
+
+/// Begins a backup, and records the versions that holders may deal for it.
+fn begin(tables: &mut Transaction<'_>, cx: &Execution<'_>, attendance: Attendance) -> Result<(), Stop> {
     let &Execution { cluster, index, client, request, .. } = cx;
     let id = request.digest();
     let custody = custody::required(tables, cluster.time_ms)?.current;
@@ -334,7 +345,7 @@ fn begin(tables: &mut Transaction<'_>, cx: &Execution<'_>, is_unattended: bool) 
         versions.retain(|number| Some(*number) != staged);
         match reshare_approvals(tables, &asker, key, &circumstances)? {
             Err(refusal) => forbidden = Some(refusal),
-            Ok(approvals) if is_unattended && !approvals.is_empty() => {
+            Ok(approvals) if attendance == Attendance::Unattended && !approvals.is_empty() => {
                 let message = format!("every included key needs approvals, such as `{name}`");
                 forbidden = Some(Refusal::new(ErrorCode::WrongState, message));
             }

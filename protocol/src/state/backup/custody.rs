@@ -82,7 +82,7 @@ pub(crate) fn check_settled(tables: &impl Tables, time_ms: u64, named: Option<Di
             refuse(ErrorCode::WrongState, message)
         }
         record if named == Some(record.current.digest()) => Ok(record),
-        _ => refuse(ErrorCode::WrongState, "the request names other custodians than the cluster has: ask again"),
+        _ => refuse(ErrorCode::WrongState, "the request does not name the cluster's current custodians: repeat it"),
     }
 }
 
@@ -120,12 +120,21 @@ pub(crate) fn register(tables: &mut Transaction<'_>, custodian: &Custodian) -> R
     Ok(())
 }
 
-/// Sets the custodians: after the delay if `is_relied_on`, otherwise at once.
+/// When a change of custodians takes effect.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Onset {
+    /// After the current custodians' delay, as a change must once any key is included in backups.
+    AfterDelay,
+    /// Immediately.
+    AtOnce,
+}
+
+/// Sets the custodians. The first custodians of a cluster take effect at once, whatever `onset` says.
 pub(crate) fn set(
     tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     custody: &Custody,
-    is_relied_on: bool,
+    onset: Onset,
 ) -> Result<(), Stop> {
     custody.check()?;
     let mut identities = BTreeMap::new();
@@ -145,7 +154,7 @@ pub(crate) fn set(
         Some(record) if record.current == *custody => {
             return refuse(ErrorCode::AlreadyExists, format!("the custodians are {custody} already, with this delay"));
         }
-        Some(record) if is_relied_on => CustodyRecord {
+        Some(record) if onset == Onset::AfterDelay => CustodyRecord {
             next: Some((cluster.time_ms.saturating_add(record.current.delay_ms), custody.clone())),
             ..record
         },

@@ -48,7 +48,7 @@ pub(crate) fn include_new(
     let time_ms = cx.cluster.time_ms;
     let is_included = match requested(tables, cx.body())? {
         Some(_) if no_backup => {
-            return refuse(ErrorCode::InvalidArgument, "a key is not both included in backups and excluded");
+            return refuse(ErrorCode::InvalidArgument, "a key cannot be both included in backups and excluded");
         }
         Some(named) => {
             clock::check_no_gap(tables, cx.cluster)?;
@@ -60,18 +60,21 @@ pub(crate) fn include_new(
             tables.put(schema::exclusion(&key.id), &true);
             false
         }
-        None => {
-            settings::is_enabled(tables, Setting::BackupDataKeys)?
-                && custody::at(tables, time_ms)?.is_some()
-                && needs_inclusion(tables, &key)?
-                // The setting stands in for a `permit`, but a `forbid` still holds.
-                && is_free(inclusion_case(tables, cx, &key)?.judge_forbids(&circumstances(cx)))
-        }
+        None => is_included_by_setting(tables, cx, &key)?,
     };
     if is_included {
         tables.put(schema::inclusion(&key.id), &Inclusion { from_ms: Some(0), ..Inclusion::default() });
     }
     Ok(())
+}
+
+/// Whether the setting `backup-data-keys` includes a new key whose request says nothing about backups.
+fn is_included_by_setting(tables: &impl Tables, cx: &Execution<'_>, key: &KeyRecord) -> Result<bool, StoreFault> {
+    Ok(settings::is_enabled(tables, Setting::BackupDataKeys)?
+        && custody::at(tables, cx.cluster.time_ms)?.is_some()
+        && needs_inclusion(tables, key)?
+        // The setting stands in for a `permit`, but a `forbid` still holds.
+        && is_permitted_outright(inclusion_case(tables, cx, key)?.judge_forbids(&circumstances(cx))))
 }
 
 /// Under `backup-data-keys`, includes the existing keys that the requester could include one by one without approvals.
@@ -91,8 +94,8 @@ pub(crate) fn include_data_keys(tables: &mut Transaction<'_>, cx: &Execution<'_>
         let from_ms = Some(time_ms.saturating_add(custody.delay_for(key.created_ms)));
         if stored.from_ms.is_none()
             && needs_inclusion(tables, &key)?
-            && is_free(inclusion_case(tables, cx, &key)?.judge(&circumstances(cx)))
-            && is_free(reshare_approvals(tables, &asker, key, &circumstances(cx))?)
+            && is_permitted_outright(inclusion_case(tables, cx, &key)?.judge(&circumstances(cx)))
+            && is_permitted_outright(reshare_approvals(tables, &asker, key, &circumstances(cx))?)
         {
             tables.put(row, &Inclusion { from_ms, ..stored });
         }
@@ -116,8 +119,8 @@ fn inclusion_case(tables: &impl Tables, cx: &Execution<'_>, key: &KeyRecord) -> 
     Policies::of(tables)?.case(&Asker::of(tables, cx.client)?, "include in backups", &subject)
 }
 
-/// Whether something is permitted without approvals.
-fn is_free(judged: Result<BTreeSet<Approval>, Refusal>) -> bool {
+/// Whether a policy decision permits an action without any approval.
+fn is_permitted_outright(judged: Result<BTreeSet<Approval>, Refusal>) -> bool {
     judged.is_ok_and(|needed| needed.is_empty())
 }
 

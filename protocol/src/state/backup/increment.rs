@@ -57,7 +57,7 @@ impl KeyEntry {
     pub fn live_versions(&self) -> impl Iterator<Item = (KeyVersion, &SavedVersion)> {
         let staged = self.staged.iter().map(|(number, version)| (number, version));
         let all = self.saved.versions.iter().chain(staged);
-        all.filter(|(_, version)| version.is_restorable(true)).map(|(number, version)| (*number, version))
+        all.filter(|(_, version)| version.is_live()).map(|(number, version)| (*number, version))
     }
 
     /// `None` for the log key, and for a key whose first version does not exist yet or has failed.

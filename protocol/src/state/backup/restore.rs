@@ -110,10 +110,14 @@ pub fn at_stage(tables: &impl Tables, stage: Stage) -> Result<Result<RestoreReco
     Ok(Err(Refusal::new(ErrorCode::WrongState, message)))
 }
 
+fn require_stage(tables: &impl Tables, stage: Stage) -> Result<RestoreRecord, Stop> {
+    Ok(at_stage(tables, stage)??)
+}
+
 /// Refuses a new key while restore commands could still change its policies unchecked, or take its name.
 pub(crate) fn admit_new_key(tables: &impl Tables, purpose: Purpose) -> Result<(), Stop> {
     if purpose != Purpose::Checkpoint && is_open(tables)? {
-        let message = "no key is created during a restore: finish it with `symbolon restore confirm`";
+        let message = "no key can be created during a restore: finish it with `symbolon restore confirm`";
         return refuse(ErrorCode::WrongState, message);
     }
     Ok(())
@@ -122,7 +126,6 @@ pub(crate) fn admit_new_key(tables: &impl Tables, purpose: Purpose) -> Result<()
 impl Handler for RestoreCommand {
     fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
         let &Execution { cluster, request, .. } = cx;
-        let at = |tables: &Transaction<'_>, stage| -> Result<RestoreRecord, Stop> { Ok(at_stage(tables, stage)??) };
         match self {
             Self::Begin(terms) => begin(tables, cluster, request.digest(), terms)?,
             Self::BeginStrict(terms) => {
@@ -143,11 +146,11 @@ impl Handler for RestoreCommand {
                 }
             }
             Self::Upload { number, bytes } => {
-                at(tables, Stage::Importing)?;
+                require_stage(tables, Stage::Importing)?;
                 tables.put(schema::restore_chunk(*number), bytes);
             }
             Self::Load { origin, snapshot, chunks } | Self::LoadSupplemented { origin, snapshot, chunks } => {
-                let record = at(tables, Stage::Importing)?;
+                let record = require_stage(tables, Stage::Importing)?;
                 let upload = import::Upload {
                     digest: *snapshot,
                     chunks: *chunks,
@@ -156,32 +159,32 @@ impl Handler for RestoreCommand {
                 import::load(tables, cx, record, *origin, upload)?;
             }
             Self::ReleaseName(name) => {
-                at(tables, Stage::Finished)?;
+                require_stage(tables, Stage::Finished)?;
                 lost_names::release(tables, name)?;
                 steps::close(tables, &RestoreStep::LostKey(name.clone()))?;
             }
             Self::Activate { core, ready } => {
-                let record = at(tables, Stage::Importing)?;
+                let record = require_stage(tables, Stage::Importing)?;
                 return import::activate(tables, cluster, &record, core, ready);
             }
             Self::EndImport => {
-                let record = at(tables, Stage::Importing)?;
+                let record = require_stage(tables, Stage::Importing)?;
                 schedule_refreshes(tables, cluster)?;
                 steps::add_derived(tables)?;
                 tables.put(schema::restore(), &RestoreRecord { stage: Stage::Confirming, ..record });
             }
             Self::DropPolicy(name) => {
-                at(tables, Stage::Confirming)?;
+                require_stage(tables, Stage::Confirming)?;
                 policies::remove(tables, name)?;
             }
             Self::ConfirmClients(names) => {
-                at(tables, Stage::Confirming)?;
+                require_stage(tables, Stage::Confirming)?;
                 steps::check_decided(tables)?;
                 steps::check_not_withdrawn(tables, cluster, names.iter().cloned().map(RevertedFor::Client))?;
                 names.iter().try_for_each(|name| confirm_client(tables, cx, name))?;
             }
             Self::ConfirmKeys(ids) => {
-                at(tables, Stage::Confirming)?;
+                require_stage(tables, Stage::Confirming)?;
                 steps::check_decided(tables)?;
                 let keys = ids.iter().filter_map(|id| read::<KeyRecord>(tables, &schema::key_record(id)).transpose());
                 let keys: Vec<_> = keys.collect::<Result<_, _>>()?;
@@ -189,7 +192,7 @@ impl Handler for RestoreCommand {
                 ids.iter().try_for_each(|id| confirm_key(tables, cluster, id))?;
             }
             Self::ConfirmWithdrawn(subject) => {
-                at(tables, Stage::Confirming)?;
+                require_stage(tables, Stage::Confirming)?;
                 steps::check_decided(tables)?;
                 match subject {
                     RevertedFor::Key(name) => {
@@ -201,7 +204,7 @@ impl Handler for RestoreCommand {
                 }
             }
             Self::Finish => {
-                let record = at(tables, Stage::Confirming)?;
+                let record = require_stage(tables, Stage::Confirming)?;
                 steps::check_decided(tables)?;
                 policies::check_administrators(tables, cluster)?;
                 // An identity that is registered again later must not regain access to the secrets once shared with it.
@@ -307,7 +310,10 @@ fn waiting_clients(tables: &impl Tables) -> Result<Vec<SavedClient>, StoreFault>
 /// Opens a restore, or replaces one that has not restored a key yet.
 fn begin(tables: &mut Transaction<'_>, cluster: &ClusterRecord, id: Digest, terms: &Terms) -> Result<(), Stop> {
     if terms.source == cluster.cluster {
-        return refuse(ErrorCode::InvalidArgument, "a cluster is not restored into itself: connect to the new cluster");
+        return refuse(
+            ErrorCode::InvalidArgument,
+            "a cluster cannot be restored into itself: connect to the new cluster",
+        );
     }
     let before = record(tables)?;
     let is_open = before.as_ref().is_some_and(|before| before.stage != Stage::Finished);

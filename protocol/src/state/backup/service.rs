@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::backups::view::{Coverage, OpenBackup, Overview, overview};
+use super::backups::view::{Coverage, OpenBackup, Overview, SecondFactor, overview};
 use super::backups::{self, BackupRecord};
 use super::coverage::{self, Exposure, KeyBackups};
 use super::custody;
@@ -255,7 +255,7 @@ fn offer<T: Tables>(
         return unavailable("too few of its shares are left");
     };
     let key = key_of(tables, Some(*id))?;
-    match open.approvals(key.clone(), false)? {
+    match open.approvals(key.clone(), SecondFactor::Absent)? {
         Ok(approvals) if approvals.is_empty() => return Ok(Offer::Dealable { session: *session, certificate }),
         Err(refusal) if refusal.code != ErrorCode::SecondFactorNeeded => return unavailable(&refusal.message),
         Ok(_) | Err(_) => {}

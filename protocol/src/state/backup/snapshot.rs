@@ -110,6 +110,11 @@ impl SavedVersion {
         is_kept(self.state) || (has_pending_deletion && self.state == KeyState::Destroying)
     }
 
+    /// Whether a cluster that supports pending deletion can restore this version.
+    pub(crate) fn is_live(&self) -> bool {
+        is_kept(self.state) || self.state == KeyState::Destroying
+    }
+
     pub(super) fn of(version: VersionRecord) -> Option<(KeyVersion, Self)> {
         let public_key = version.core()?.public_key;
         let VersionRecord { number, state, created_ms, expires_ms, reason, ends_ms, grace_ends_ms, uses, .. } = version;

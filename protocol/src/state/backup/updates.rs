@@ -91,7 +91,7 @@ impl<'a> Updater<'a> {
         let Revocation { key, version, .. } = revocation;
         self.supersede(&key, version);
         let mut was_open = false;
-        if let Some(saved) = self.version(&key, version).filter(|saved| saved.is_restorable(true)) {
+        if let Some(saved) = self.version(&key, version).filter(|saved| saved.is_live()) {
             // A deletion stays pending. The reason keeps the version revoked if that is cancelled.
             if saved.state != KeyState::Destroying {
                 was_open = saved.state != KeyState::Revoked;
@@ -198,12 +198,14 @@ impl<'a> Updater<'a> {
     /// if the command is unknown, as for a scheduled one, every outcome that could be a suspension counts as one.
     fn follow_suspension(&mut self, key: &KeyId, listed: &[(KeyVersion, KeyState)], command: Option<&Command>) {
         let Some(saved) = self.key(key).filter(|_| key.purpose().protects_data()) else { return };
-        let is_new =
-            |number, state| saved.versions.get(number).is_some_and(|was| is_kept(was.state) && was.state != state);
         let suspended = match (command, listed) {
             (Some(Command::Action(Action::SuspendKey)), _) => true,
             (Some(Command::Action(Action::ResumeKey)), _) | (None, [(_, KeyState::Active)]) => false,
-            (None, [(number, state @ (KeyState::Revoked | KeyState::Destroying))]) if is_new(number, *state) => return,
+            (None, [(number, state @ (KeyState::Revoked | KeyState::Destroying))])
+                if changes_state(saved, *number, *state) =>
+            {
+                return;
+            }
             (None, [_]) => true,
             _ => return,
         };
@@ -304,4 +306,9 @@ impl<'a> Updater<'a> {
     pub(crate) fn version(&mut self, id: &KeyId, version: KeyVersion) -> Option<&mut SavedVersion> {
         self.key(id)?.versions.get_mut(&version)
     }
+}
+
+/// Whether `state` differs from the saved state of a version that is neither destroyed nor pending deletion.
+fn changes_state(key: &SavedKey, number: KeyVersion, state: KeyState) -> bool {
+    key.versions.get(&number).is_some_and(|saved| is_kept(saved.state) && saved.state != state)
 }

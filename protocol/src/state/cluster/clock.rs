@@ -210,10 +210,13 @@ impl Advance {
 /// # Errors
 /// [`StoreFault`] when the store cannot be read.
 pub fn is_correction(tables: &impl Tables, body: &RequestBody<Command>) -> Result<bool, StoreFault> {
-    let sets = |command: &Command| matches!(command, Command::Time(TimeCommand::Set { .. }));
-    let Some(digest) = body.action.proposal() else { return Ok(sets(&body.action)) };
+    let Some(digest) = body.action.proposal() else { return Ok(sets_time(&body.action)) };
     let proposal: Option<ProposalRecord> = read(tables, &schema::proposal(&digest))?;
-    Ok(proposal.is_some_and(|proposal| proposal.request.unverified_body().is_ok_and(|body| sets(&body.action))))
+    Ok(proposal.is_some_and(|proposal| proposal.request.unverified_body().is_ok_and(|body| sets_time(&body.action))))
+}
+
+fn sets_time(command: &Command) -> bool {
+    matches!(command, Command::Time(TimeCommand::Set { .. }))
 }
 
 /// Checks that a request without a record is valid now, and cannot be one that ran and was forgotten.
@@ -231,7 +234,7 @@ pub(crate) fn check_time(
         return Ok(Ok(()));
     }
     let message = format!(
-        "state time was here before it was set back, so this request could be a replay: repeat it with \
+        "state time was set back over this period, so this request could be a replay: repeat it with \
          `--context {AFTER_SET_TIME}={token}`"
     );
     Ok(Err(Refusal::new(ErrorCode::RequestReplayed, message)))

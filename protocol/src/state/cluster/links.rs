@@ -218,7 +218,7 @@ pub(crate) fn endorse(
     let (Some(LinkRecord { request, place: Some(place), mut heads }), Some(voters)) =
         (link, voters_before(tables, *version)?)
     else {
-        return refuse(ErrorCode::NotFound, "an endorsement of a change that did not happen");
+        return refuse(ErrorCode::NotFound, "the endorsement is for an unknown membership change");
     };
     // A link that has a barrier quorum needs no more signatures.
     let mut open = open_links(tables)?;
@@ -228,7 +228,7 @@ pub(crate) fn endorse(
     let payload = encode(&place.head);
     let key = endorser(tables, &voters, *node)?;
     if !key.is_some_and(|key| key.verifies(Domain::Head, &cluster.cluster, &payload, signature)) {
-        return refuse(ErrorCode::BadSignature, format!("an endorsement of node {node} that does not verify"));
+        return refuse(ErrorCode::BadSignature, format!("the endorsement of node {node} does not verify"));
     }
     heads.insert(*node, *signature);
     if signed(&voters, &heads) >= Quorums::of(voters.len()).barrier {

@@ -250,7 +250,7 @@ fn update_voter_sets(
             .map(|(_, member)| member.name.to_string())
             .collect();
         let waits = if joining.is_empty() { "a majority of the voters".to_owned() } else { joining.join(", ") };
-        let message = format!("the last change of the voters is not through: it waits for {waits}");
+        let message = format!("the last change of the voters has not completed: it waits for {waits}");
         return refuse(ErrorCode::OperationRunning, message);
     }
     transition.sets.push(new);
@@ -272,7 +272,7 @@ fn remove_member(
     lost: bool,
 ) -> Result<(), Stop> {
     let Some(member) = before.members.get(&id) else {
-        return refuse(ErrorCode::NotFound, format!("node {id} is no member"));
+        return refuse(ErrorCode::NotFound, format!("node {id} is not a member"));
     };
     let needed = needed_shares(tables, id)?;
     if needed > 0 && !lost {

@@ -36,15 +36,21 @@ pub(crate) fn record_support(
     support: &Support,
 ) -> Result<Outcome, Stop> {
     let Some(member) = read::<Member>(tables, &schema::member(support.node))? else {
-        return refuse(ErrorCode::NotFound, format!("node {} is no member of the cluster", support.node));
+        return refuse(ErrorCode::NotFound, format!("node {} is not a member of the cluster", support.node));
     };
     let payload = Support::payload(support.node, support.boot, support.highest);
     if !member.key.verifies(Domain::Supports, &cluster.cluster, &payload, &support.signature) {
-        return refuse(ErrorCode::BadSignature, "a word on known rules that its node did not sign");
+        return refuse(
+            ErrorCode::BadSignature,
+            "the announcement of supported state versions is not signed by its node",
+        );
     }
     let known: Option<SupportRecord> = read(tables, &schema::support(support.node))?;
     if known.is_some_and(|known| known.boot.counter > support.boot.counter) {
-        return refuse(ErrorCode::WrongState, "a word on known rules of a boot that is over");
+        return refuse(
+            ErrorCode::WrongState,
+            "the announcement of supported state versions is from an earlier boot of its node",
+        );
     }
     tables.put(schema::support(support.node), &SupportRecord { boot: support.boot, highest: support.highest });
     Ok(Outcome::Noted)

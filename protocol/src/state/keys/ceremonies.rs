@@ -71,7 +71,7 @@ pub(crate) fn check_participants(
     planned_by: &ClientRecord,
 ) -> Result<(), Stop> {
     if !ceremony.has(&planned_by.key) {
-        let message = format!("client `{}` plans the ceremony and is no participant of it", planned_by.name);
+        let message = format!("client `{}` plans the ceremony but is not one of its participants", planned_by.name);
         return refuse(ErrorCode::InvalidArgument, message);
     }
     for (name, participant) in &ceremony.participants {
@@ -95,7 +95,8 @@ fn load(tables: &impl Tables, id: Option<KeyId>) -> Result<(KeyId, CeremonyRecor
     let record: Option<CeremonyRecord> = read(tables, &schema::ceremony(&key.id))?;
     let record = record.ok_or_else(|| no_ceremony(&key.name))?;
     let ceremony = of_request(&record.plan.request)?;
-    let ceremony = ceremony.ok_or_else(|| StoreFault(format!("the ceremony of key `{}` is none", key.name)))?;
+    let ceremony =
+        ceremony.ok_or_else(|| StoreFault(format!("the stored plan of key `{}` contains no ceremony", key.name)))?;
     Ok((key.id, record, ceremony))
 }
 
@@ -111,16 +112,13 @@ fn no_ceremony(key: &Name) -> Refusal {
 pub(crate) fn admit(tables: &impl Tables, client: &ClientRecord, body: &RequestBody<Command>) -> Result<(), Stop> {
     crate::state::access::identities::check_current(tables, client, &body.client)?;
     let (_, record, ceremony) = load(tables, body.key)?;
-    let (is_allowed, part) = match &body.action {
-        Command::Action(Action::AttestCeremony { node, .. }) => {
-            (ceremony.answers(&client.key, *node), format!("answers for node {node}"))
-        }
-        _ => (planned_by(&record)? == client.key, "planned it".to_owned()),
+    let duty = match &body.action {
+        Command::Action(Action::AttestCeremony { node, .. }) if ceremony.answers(&client.key, *node) => return Ok(()),
+        Command::Action(Action::AttestCeremony { node, .. }) => format!("answers for node {node}"),
+        _ if planned_by(&record)? == client.key => return Ok(()),
+        _ => "planned it".to_owned(),
     };
-    if is_allowed {
-        return Ok(());
-    }
-    refuse(ErrorCode::PermissionDenied, format!("client `{}` is not the one in the ceremony that {part}", client.name))
+    refuse(ErrorCode::PermissionDenied, format!("client `{}` is not the one in the ceremony that {duty}", client.name))
 }
 
 fn planned_by(record: &CeremonyRecord) -> Result<PublicKey, StoreFault> {
@@ -131,8 +129,7 @@ fn planned_by(record: &CeremonyRecord) -> Result<PublicKey, StoreFault> {
 pub(crate) fn change(tables: &mut Transaction<'_>, cx: &Execution<'_>, action: &Action) -> Result<Change, Stop> {
     let (key, mut record, ceremony) = load(tables, cx.body().key)?;
     // Closing again with the same digest is allowed, so that a client that lost its inclusion proof can get another.
-    let again = |digest| *action == Action::CloseCeremony { record: digest };
-    if record.record.is_some_and(|digest| !again(digest)) {
+    if record.record.is_some_and(|digest| *action != Action::CloseCeremony { record: digest }) {
         return refuse(ErrorCode::WrongState, "the ceremony is closed: its record was written");
     }
     let change = match action {
@@ -149,12 +146,12 @@ pub(crate) fn change(tables: &mut Transaction<'_>, cx: &Execution<'_>, action: &
             let missing = holders.iter().filter(|node| !record.attestations.contains_key(node));
             let missing: Vec<String> = missing.map(ToString::to_string).collect();
             if !missing.is_empty() {
-                return Err(lacks(ErrorCode::WrongState, "nobody said yet what these nodes show", missing).into());
+                return Err(lacks(ErrorCode::WrongState, "these nodes have not been attested yet", missing).into());
             }
             record.record = Some(*digest);
             Change::CeremonyClosed { key, record: *digest }
         }
-        other => return refuse(ErrorCode::Internal, format!("`{}` is about no ceremony", other.name())),
+        other => return refuse(ErrorCode::Internal, format!("`{}` is not a ceremony action", other.name())),
     };
     tables.put(schema::ceremony(&key), &record);
     Ok(change)

@@ -162,7 +162,10 @@ impl Handler for KeyCommand {
 fn data_key(tables: &impl Tables, id: Option<KeyId>) -> Result<KeyRecord, Stop> {
     let key = key_of(tables, id)?;
     if !key.id.purpose().protects_data() {
-        return refuse(ErrorCode::WrongState, format!("key `{}` signs, and only its active version does", key.name));
+        return refuse(
+            ErrorCode::WrongState,
+            format!("key `{}` is a signing key: this command is for keys that protect data", key.name),
+        );
     }
     Ok(key)
 }
@@ -171,7 +174,8 @@ fn set_min_version(tables: &mut Transaction<'_>, key: &KeyRecord, min_version: K
     let controls = Controls::of(tables, &key.id)?;
     // This lets a suspended key be resumed and rotated without a moment in which its old versions serve.
     let may_disable_all = controls.suspended && Rules::in_force(tables)?.disables_every_version;
-    if Some(min_version) > if may_disable_all { key.current.and_then(KeyVersion::next) } else { key.current } {
+    let highest_allowed = if may_disable_all { key.current.and_then(KeyVersion::next) } else { key.current };
+    if Some(min_version) > highest_allowed {
         let message = format!("the minimum cannot exceed the current version of key `{}`", key.name);
         return refuse(ErrorCode::InvalidArgument, message);
     }

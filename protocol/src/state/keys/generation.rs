@@ -160,7 +160,7 @@ fn begin_successor(
     let state = deleted_in_use.unwrap_or_else(|| before.state_at(cluster.time_ms));
     // The current version is rotated if it was reopened, or if its successor could not be restored.
     if !matches!(state, KeyState::Active | KeyState::Suspended | KeyState::Expired | KeyState::Rotated) {
-        return refuse(ErrorCode::WrongState, format!("key `{}` is {state}: it is not rotated", key.name));
+        return refuse(ErrorCode::WrongState, format!("key `{}` is {state}: it cannot be rotated", key.name));
     }
     let placement = place(&before)?;
     classes::check_plan(tables, &key, &placement, &before)?;

@@ -6,7 +6,7 @@
 pub(crate) mod tests;
 
 use super::generation;
-use crate::base::error::{ErrorCode, Refusal};
+use crate::base::error::ErrorCode;
 use crate::base::id::{ClusterId, Digest, KeyId, KeyVersion};
 use crate::base::identity::PublicKey;
 use crate::base::limits;
@@ -76,8 +76,10 @@ pub(crate) fn begun_by(
     version: KeyVersion,
 ) -> Result<ImportRecord, Stop> {
     let record = key.map(|key| read::<ImportRecord>(tables, &schema::import(&key, version))).transpose()?.flatten();
-    let stranger = || Refusal::new(ErrorCode::PermissionDenied, "this client did not import that key version");
-    Ok(record.filter(|record| record.importer == *client).ok_or_else(stranger)?)
+    match record {
+        Some(record) if record.importer == *client => Ok(record),
+        _ => refuse(ErrorCode::PermissionDenied, "this client did not import that key version"),
+    }
 }
 
 /// The attempt of an import that waits for its shares.

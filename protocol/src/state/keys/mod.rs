@@ -37,7 +37,7 @@ pub(crate) fn check_members(tables: &impl Tables, plan: &RosterPlan) -> Result<(
         if read::<Member>(tables, &schema::member(*node))?.is_none() {
             return refuse(
                 ErrorCode::InvalidArgument,
-                format!("node {node} of the roster is no member of the cluster"),
+                format!("node {node} of the roster is not a member of the cluster"),
             );
         }
     }
@@ -96,12 +96,12 @@ pub(crate) fn change(
     if event == Event::CancelDestroy {
         deletion::note_cancelled(tables, &key.id, &changed)?;
     }
-    match (changed.is_empty(), refused) {
-        (true, Some(refusal)) => Err(Stop::Refused(refusal)),
-        (true, None) => refuse(ErrorCode::NotFound, format!("key `{}` has no such version", key.name)),
+    match refused {
+        Some(refusal) if changed.is_empty() => Err(Stop::Refused(refusal)),
+        None if changed.is_empty() => refuse(ErrorCode::NotFound, format!("key `{}` has no such version", key.name)),
         // Destruction is all or nothing: a caller would not expect one of the selected versions to survive.
-        (false, Some(refusal)) if event == Event::Destroy => Err(Stop::Refused(refusal)),
-        (false, _) => Ok(Change::KeyStates { key: key.id, versions: changed }),
+        Some(refusal) if event == Event::Destroy => Err(Stop::Refused(refusal)),
+        _ => Ok(Change::KeyStates { key: key.id, versions: changed }),
     }
 }
 
@@ -163,10 +163,6 @@ fn change_version(
     action: &Action,
 ) -> Result<Result<(), Refusal>, StoreFault> {
     let state = version.state_at(cluster.time_ms);
-    let wrong = |what: &str| {
-        let message = format!("version {} of key `{}` is {state}: `{what}` is refused", version.number, key.name);
-        Ok(Err(Refusal::new(ErrorCode::WrongState, message)))
-    };
     if staging::version(tables, &key.id)? == Some(version.number) {
         if event != Event::Revoke {
             return Ok(Err(staging::refusal(&key.name, version.number)));
@@ -183,9 +179,9 @@ fn change_version(
             version.destruction.iter_mut().for_each(|destruction| destruction.before = KeyState::Revoked);
             state
         }
-        Verdict::No => return wrong(action.name()),
+        Verdict::No => return Ok(Err(wrong_state(key, version.number, state, action.name()))),
         Verdict::Back if version.is_pending_deletion(cluster.time_ms) => deletion::state_after_cancel(key, version),
-        Verdict::Back => return wrong("cancel destruction"),
+        Verdict::Back => return Ok(Err(wrong_state(key, version.number, state, "cancel destruction"))),
     };
     match action {
         Action::RevokeKey { reason } => {
@@ -198,7 +194,7 @@ fn change_version(
         Action::DestroyKey { wait_ms, .. } => {
             let wait_ms = deletion::min_wait_ms(tables, cluster, &key.id)?.max(*wait_ms);
             let destruction = DestructionRecord { at_ms: cluster.time_ms.saturating_add(wait_ms), before: state };
-            if let Err(refusal) = deletion::order_destruction(tables, cluster, key, version, destruction)? {
+            if let Err(refusal) = deletion::schedule_destruction(tables, cluster, key, version, destruction)? {
                 return Ok(Err(refusal));
             }
         }
@@ -216,6 +212,12 @@ fn change_version(
     rotations::plan(tables, cluster, key, version);
     tables.put(schema::version(&key.id, version.number), version);
     Ok(Ok(()))
+}
+
+/// The refusal of an action that the state of a version does not allow.
+fn wrong_state(key: &KeyRecord, number: KeyVersion, state: KeyState, action: &str) -> Refusal {
+    let message = format!("version {number} of key `{}` is {state}: `{action}` is refused", key.name);
+    Refusal::new(ErrorCode::WrongState, message)
 }
 
 /// Makes a newly generated version the current one, and marks its predecessor as rotated.

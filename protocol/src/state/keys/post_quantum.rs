@@ -38,8 +38,8 @@ pub(crate) fn require(tables: &mut Transaction<'_>, key: &KeyId) -> Result<(), R
 
 /// Follows the cluster's setting, and the key that a new key succeeds or accompanies.
 pub(super) fn inherit(tables: &mut Transaction<'_>, key: &KeyId, parent: Option<KeyId>) -> Result<(), Stop> {
-    let has_parent = parent.map_or(Ok(false), |parent| is_required(tables, &parent))?;
-    if key.purpose().can_be_post_quantum() && (has_parent || settings::is_enabled(tables, Setting::PostQuantum)?) {
+    let parent_requires = parent.map_or(Ok(false), |parent| is_required(tables, &parent))?;
+    if key.purpose().can_be_post_quantum() && (parent_requires || settings::is_enabled(tables, Setting::PostQuantum)?) {
         require(tables, key)?;
     }
     Ok(())

@@ -108,7 +108,7 @@ pub(crate) fn schedule(
     if at_ms <= cluster.time_ms || at_ms - cluster.time_ms > limits::SCHEDULE_AHEAD_MS {
         return refuse(
             ErrorCode::InvalidArgument,
-            "an action is scheduled for a time to come, at most ten years ahead",
+            "the time of a scheduled action must be in the future, at most ten years ahead",
         );
     }
     if let Planned::Destroy { confirm } = planned {
@@ -126,7 +126,7 @@ pub(crate) fn schedule(
     }
     // No agent would check the action against its policies when it is due.
     if principals::delegate(tables, &client.key)?.is_some() {
-        return refuse(ErrorCode::PermissionDenied, "a delegated session schedules nothing");
+        return refuse(ErrorCode::PermissionDenied, "a delegated session cannot schedule actions");
     }
     let quota = Rules::of(cluster.state_version)?.quotas.schedules;
     if key.schedules.list.len() >= quota {
@@ -280,7 +280,8 @@ fn check_retry(
         return refuse(ErrorCode::WrongState, format!("version {number} of key `{name}` was ended by a client"));
     }
     if scheduled.is_late(cluster.time_ms) {
-        let message = format!("version {number} of key `{name}` could not be made, and the day for it is over");
+        let message =
+            format!("version {number} of key `{name}` could not be generated within the one-day retry period");
         return refuse(ErrorCode::RosterUnreachable, message);
     }
     Ok(())
@@ -309,7 +310,10 @@ fn execute(
     let has_factor = scheduled.factor.is_some_and(|factor| client.credentials.contains_key(&factor));
     let approvals = check_again(tables, cluster.time_ms, &client, &body, has_factor)?;
     if !approvals.is_subset(&scheduled.approvals) {
-        return refuse(ErrorCode::ApprovalNeeded, "this takes approvals that it has not had");
+        return refuse(
+            ErrorCode::ApprovalNeeded,
+            "the action now needs approvals that it did not get when it was scheduled",
+        );
     }
     log_key::admit(tables, &client, &body)?;
     if cluster.has_pending_deletion() {

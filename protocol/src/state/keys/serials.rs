@@ -80,7 +80,7 @@ pub(crate) fn grant(
     if !member.is_some_and(|m| m.key.verifies(Domain::Serials, &cluster.cluster, &payload, signature)) {
         return refuse(
             ErrorCode::BadSignature,
-            "a question for serials that its node did not sign, or that was answered",
+            "the request for serial numbers is not signed by its node, or was already granted",
         );
     }
     let Some(most) = key.policy.uses else {
@@ -93,7 +93,10 @@ pub(crate) fn grant(
         return refuse(ErrorCode::WrongState, format!("version {number} of key `{}` does not sign", key.name));
     };
     if !(1..=limits::MESSAGES_PER_REQUEST).contains(&usize::try_from(*least).unwrap_or(usize::MAX)) {
-        return refuse(ErrorCode::InvalidArgument, "a request has so many messages as it may have, and at least one");
+        return refuse(
+            ErrorCode::InvalidArgument,
+            "the number of serials requested is zero, or more than one signing request can use",
+        );
     }
     let left = most.saturating_sub(version.uses);
     if left < u64::from(*least) {

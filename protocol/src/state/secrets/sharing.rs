@@ -27,7 +27,7 @@ pub(super) fn share(
         return refuse(ErrorCode::PermissionDenied, format!("client `{}` cannot share a secret with itself", by.name));
     }
     if !(1..=limits::SECRET_GRANT_MS).contains(&until_ms.saturating_sub(time_ms)) {
-        return refuse(ErrorCode::InvalidArgument, "a share ends in the future, and within 366 days");
+        return refuse(ErrorCode::InvalidArgument, "a share must end in the future, and within 366 days");
     }
     record.shares.retain(|_, until_ms| time_ms < *until_ms);
     record.shares.insert(with.key, until_ms);

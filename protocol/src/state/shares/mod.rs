@@ -10,9 +10,9 @@ pub(crate) mod upkeep;
 use super::cluster::members;
 use super::records::{self, ClusterRecord, ShareSet, StoredCertificate, VersionRecord};
 use super::{Stop, keys, refuse};
-use crate::base::error::ErrorCode;
+use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Epoch, KeyId, KeyVersion, NodeId};
-use crate::base::identity::{Domain, PublicKey};
+use crate::base::identity::Domain;
 use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::base::wire::{Reader, Wire, decode, encode};
 use crate::command::entry::{Erasure, Witness};
@@ -24,6 +24,8 @@ use crate::format::v1::outcome::Outcome;
 use crate::model::lifecycle::KeyState;
 use crate::model::origin::KeyOrigin;
 
+const UNKNOWN_EPOCH: &str = "the witness entry names an unknown node or key version, or an epoch that is not current";
+
 /// Adds a holder's ACTIVATED signature, a voter's signed head, or both to the current certificate.
 pub(crate) fn witness(
     tables: &mut Transaction<'_>,
@@ -34,19 +36,18 @@ pub(crate) fn witness(
     let record = read::<VersionRecord>(tables, &key)?;
     let member = read::<Member>(tables, &schema::member(witness.node))?;
     let place = read::<Activation>(tables, &schema::place(&witness.key, witness.version, witness.epoch))?;
-    let not_found = || refuse(ErrorCode::NotFound, "a witness of something that did not happen, or is over");
-    let (Some(mut version), Some(member), Some(place)) = (record, member, place) else { return not_found() };
-    let Some(certificate) = version.certificate.as_mut().filter(|c| c.core.epoch == witness.epoch) else {
-        return not_found();
+    let (Some(mut version), Some(member), Some(place)) = (record, member, place) else {
+        return refuse(ErrorCode::NotFound, UNKNOWN_EPOCH);
     };
-    let bad_signature =
-        || refuse(ErrorCode::BadSignature, format!("a witness of node {} that does not verify", witness.node));
+    let Some(certificate) = version.certificate.as_mut().filter(|c| c.core.epoch == witness.epoch) else {
+        return refuse(ErrorCode::NotFound, UNKNOWN_EPOCH);
+    };
     let was_activated = certificate.activated.len() >= certificate.core.threshold.get();
     if let Some(signature) = witness.activated {
         let digest = certificate.core.digest();
         let holds = certificate.core.holders.contains(&witness.node);
         if !holds || !verifies_activated(&member.key, &cluster.cluster, &digest, &signature) {
-            return bad_signature();
+            return Err(bad_witness_signature(witness.node).into());
         }
         // Keep the first signature, so that a different signature on the same statement changes nothing.
         certificate.activated.entry(witness.node).or_insert(signature);
@@ -58,9 +59,9 @@ pub(crate) fn witness(
     if let Some(signature) = witness.head {
         let voters = members::voters_at(tables, place.head.membership)?.unwrap_or_default();
         let payload = encode(&place.head);
-        let signed = |key: &PublicKey| key.verifies(Domain::Head, &cluster.cluster, &payload, &signature);
-        if !voters.get(&witness.node).is_some_and(signed) {
-            return bad_signature();
+        let voter = voters.get(&witness.node);
+        if !voter.is_some_and(|key| key.verifies(Domain::Head, &cluster.cluster, &payload, &signature)) {
+            return Err(bad_witness_signature(witness.node).into());
         }
         certificate.heads.entry(witness.node).or_insert(signature);
     }
@@ -73,6 +74,10 @@ pub(crate) fn witness(
     settle(tables, &witness.key, &mut version)?;
     tables.put(key, &version);
     Ok(Outcome::Noted)
+}
+
+fn bad_witness_signature(node: NodeId) -> Refusal {
+    Refusal::new(ErrorCode::BadSignature, format!("the signature of node {node} for a key certificate does not verify"))
 }
 
 /// Drops the previous certificate once the current one is complete. Once every holder has activated the current epoch,
@@ -148,14 +153,14 @@ pub(crate) fn record_erasure(
     let record = read::<VersionRecord>(tables, &schema::version(key, *number))?;
     let member = read::<Member>(tables, &schema::member(*node))?;
     let (Some(mut version), Some(member)) = (record, member) else {
-        return refuse(ErrorCode::NotFound, "a proof of erasure for something that does not exist");
+        return refuse(ErrorCode::NotFound, "the proof of erasure names an unknown node or key version");
     };
     if !may_erase(&version, *below, cluster.time_ms) {
-        return refuse(ErrorCode::WrongState, "a proof of erasure of shares that are still needed");
+        return refuse(ErrorCode::WrongState, "the proof of erasure covers shares that are still needed");
     }
     let payload = Erasure::payload(key, *number, *below, *node);
     if !member.key.verifies(Domain::Erased, &cluster.cluster, &payload, signature) {
-        return refuse(ErrorCode::BadSignature, "a proof of erasure that its holder did not sign");
+        return refuse(ErrorCode::BadSignature, "the proof of erasure is not signed by its holder");
     }
     // The waiting time may have ended during a refresh, whose shares must be erased too.
     if version.state == KeyState::Destroying && !version.is_pending_deletion(cluster.time_ms) {

@@ -96,7 +96,7 @@ pub(crate) fn running(tables: &impl Tables, operation: &OperationId, epoch: Epoc
     let record = read::<OperationRecord>(tables, &schema::operation(operation))?;
     record
         .filter(|running| running.ceremony.epoch == epoch && !running.waits())
-        .ok_or_else(|| Refusal::new(ErrorCode::WrongState, "a vote for an attempt that does not run").into())
+        .ok_or_else(|| Refusal::new(ErrorCode::WrongState, "the vote is for an attempt that is not running").into())
 }
 
 fn take_ready(
@@ -111,8 +111,7 @@ fn take_ready(
     import::check_vote(tables, &running.ceremony, &core)?;
     running.ready.insert(node, ReadyRecord { core: core.clone(), ready });
     let n = running.ceremony.roster.len();
-    let votes_for = |core: &CertificateCore| running.ready.values().filter(|vote| vote.core == *core).count();
-    if votes_for(&core) == n {
+    if votes_for(&running, &core) == n {
         return commit(tables, cluster, running, core);
     }
     // Holders that computed different results can never agree. With fewer than t Byzantine holders, a result with t
@@ -120,17 +119,23 @@ fn take_ready(
     // counts are the culprits. Until there is such a result, wait for more votes.
     let t = running.ceremony.threshold.get();
     let decisive = t.max((n + 1).saturating_sub(t));
-    let honest = running.ready.values().find(|vote| votes_for(&vote.core) >= decisive);
-    let dissenters = |honest: &ReadyRecord| {
-        let others = running.ready.iter().filter(|(_, vote)| vote.core != honest.core);
-        others.map(|(node, _)| *node).collect::<Vec<NodeId>>()
-    };
-    let culprits = honest.map(dissenters).unwrap_or_default();
+    let honest = running.ready.values().find(|vote| votes_for(&running, &vote.core) >= decisive);
+    let culprits = honest.map(|honest| dissenters(&running, &honest.core)).unwrap_or_default();
     if !culprits.is_empty() || running.ready.len() == n {
         return end_attempt(tables, cluster, running, None, FaultReport::new(FaultKind::WrongResult, culprits));
     }
     tables.put(schema::operation(&running.ceremony.operation), &running);
     Ok(Outcome::Noted)
+}
+
+/// The number of READY votes for `result`.
+fn votes_for(running: &OperationRecord, result: &CertificateCore) -> usize {
+    running.ready.values().filter(|vote| vote.core == *result).count()
+}
+
+/// The nodes that voted READY for a result other than `result`.
+fn dissenters(running: &OperationRecord, result: &CertificateCore) -> Vec<NodeId> {
+    running.ready.iter().filter(|(_, vote)| vote.core != *result).map(|(node, _)| *node).collect()
 }
 
 /// Commits an attempt once every holder is ready. Its epoch becomes the current one.
@@ -227,7 +232,7 @@ pub(crate) fn expire(
 ) -> Result<Outcome, Stop> {
     let running = running(tables, operation, epoch)?;
     if cluster.time_ms < running.deadline_ms {
-        return refuse(ErrorCode::WrongState, "the time of this attempt is not over");
+        return refuse(ErrorCode::WrongState, "the deadline of this attempt has not passed");
     }
     if running.moved.is_some() {
         return redistributions::end_attempt(tables, cluster, running, None);

@@ -107,11 +107,17 @@ pub(crate) fn begin(
     let name = &key.name;
     let state = version.state_at(cluster.time_ms);
     if !key.id.purpose().redistributes(version.pending_state(cluster).unwrap_or(state)) {
-        return refuse(ErrorCode::WrongState, format!("key `{name}` is {state}: its shares are not moved"));
+        return refuse(
+            ErrorCode::WrongState,
+            format!("key `{name}` is {state}: its shares cannot be refreshed or reshared"),
+        );
     }
     let operation = operation_id(&key.id, version.number);
     if operation_of(tables, &key.id, version.number)?.is_some() {
-        return refuse(ErrorCode::OperationRunning, format!("the shares of key `{name}` are being moved already"));
+        return refuse(
+            ErrorCode::OperationRunning,
+            format!("the shares of key `{name}` are already being refreshed or reshared"),
+        );
     }
     let Some(certificate) = &version.certificate else {
         return refuse(ErrorCode::Internal, format!("key `{name}` is {state} without a certificate"));
@@ -175,13 +181,13 @@ fn parties(
     let mut holders: Vec<NodeId> = target.roster.iter().copied().filter(present).collect();
     let listed = |nodes: &[NodeId]| Detail::List(nodes.iter().map(ToString::to_string).collect());
     if dealers.len() < base.threshold.get() {
-        let message = format!("{} holders must deal their shares and {} can", base.threshold, dealers.len());
+        let message = format!("{} holders must deal their shares, but only {} can", base.threshold, dealers.len());
         return Err(Refusal::new(ErrorCode::BelowThreshold, message).with("unreachable", listed(target.absent)).into());
     }
     let least = min_holders(target.roster.len(), target.threshold);
     if holders.len() < least {
         let message = format!(
-            "{least} of the {} nodes of the roster must take new shares and {} can",
+            "{least} of the {} nodes of the roster must take new shares, but only {} can",
             target.roster.len(),
             holders.len()
         );
@@ -216,7 +222,10 @@ pub(crate) fn deal(tables: &mut Transaction<'_>, vote: &DealingVote) -> Result<O
     let mut running = operations::running(tables, &vote.operation(), vote.epoch())?;
     let ceremony = &running.ceremony;
     let Some(moved) = &mut running.moved else {
-        return refuse(ErrorCode::WrongState, "nothing is dealt in a generation");
+        return refuse(
+            ErrorCode::WrongState,
+            "a dealing vote belongs to a redistribution, but this operation is a key generation",
+        );
     };
     let keys = operations::identities(tables, &[vote.node()])?;
     moved.dealings.take(ceremony, &moved.base, vote, |node| keys.get(&node).copied())?;
@@ -235,7 +244,7 @@ pub(crate) fn take_ready(
 ) -> Result<Outcome, Stop> {
     let chosen = running.moved.as_ref().and_then(|moved| moved.dealings.result.as_ref());
     if chosen.is_none_or(|chosen| chosen.core != core) {
-        return refuse(ErrorCode::WrongState, "a vote for shares that are not the ones that were dealt");
+        return refuse(ErrorCode::WrongState, "the READY vote does not match the result of the logged dealings");
     }
     running.ready.insert(node, ReadyRecord { core: core.clone(), ready });
     if running.ceremony.holders.iter().all(|holder| running.ready.contains_key(holder)) {
@@ -261,7 +270,7 @@ pub(crate) fn report_restart(
     let deals = chosen.is_some_and(|chosen| chosen.dealers.contains(&node));
     let is_restart = report.kind == FaultKind::Restarted && report.culprits.is_empty();
     if !is_restart || !deals || running.ready.contains_key(&node) {
-        let message = "a redistribution ends by its votes, its time, or a holder that lost what it dealt to itself";
+        let message = "in a redistribution, the only valid fault report is the restart of a chosen dealer that has not voted READY";
         return refuse(ErrorCode::WrongState, message);
     }
     end_attempt(tables, cluster, running, Some(node))

@@ -157,13 +157,16 @@ pub(crate) fn report_missing_share(
     let payload = Need::payload(&need.key, need.version, need.epoch, need.node);
     let signed = member.is_some_and(|m| m.key.verifies(Domain::Need, &cluster.cluster, &payload, &need.signature));
     if !signed {
-        return refuse(ErrorCode::BadSignature, "a need that its node did not sign as it should");
+        return refuse(ErrorCode::BadSignature, "the report of a missing share is not signed by its node");
     }
     let is_awaited = version.awaits(need.node);
     let current =
         version.core().filter(|core| core.epoch == need.epoch && (is_awaited || core.roster.contains(&need.node)));
     let Some(holds) = current.map(|core| core.holders.contains(&need.node)) else {
-        return refuse(ErrorCode::WrongState, "a need for a share of an epoch that does not sign");
+        return refuse(
+            ErrorCode::WrongState,
+            "the report of a missing share is not for the current epoch, or its node is not on the roster",
+        );
     };
     // Rate-limited, or a node could fill the log by alternately reporting its share lost and found.
     let found = version.found.get(&need.node);

@@ -77,8 +77,8 @@ fn logins() {
     refused(&any, &changed(&login, b"nobody", b"root:x"), "a style or a role");
     refused(&any, &changed(&login, b"nobody", b"root/x"), "a style or a role");
     refused(&rule, &changed(&login, b"ssh-connection", b"ssh-connectioN"), "the service");
-    refused(&rule, &changed(&login, b"publickey\x01", b"publickey\x00"), "a question");
-    refused(&rule, &changed(&login, b"\x20\x21\x52", b"\x20\x21\x53"), "another one than the key");
+    refused(&rule, &changed(&login, b"publickey\x01", b"publickey\x00"), "only asks whether");
+    refused(&rule, &changed(&login, b"\x20\x21\x52", b"\x20\x21\x53"), "is not the key");
     refused(&rule, &changed(&login, &[0, 0, 0, 64], &[0, 0, 0, 63]), "session id");
 }
 
@@ -104,7 +104,7 @@ fn ssh_certificates() {
     refused(&of(rule.clone()), &payload("user certificate for everybody"), "names no principal");
     refused(&of(rule.clone()), &payload("user certificate, restricted"), "backup");
     refused(&of(rule.clone()), &changed(&alice, b"permit-pty", b"permit-zzz"), "not in order");
-    refused(&of(rule), &changed(&alice, b"\x20\x21\x52", b"\x20\x21\x53"), "another one than the key");
+    refused(&of(rule), &changed(&alice, b"\x20\x21\x52", b"\x20\x21\x53"), "is not the key");
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn x509_certificates() {
     assert_eq!(admit(&authority, &changed(&server, &use_of(1), &use_of(9))), Ok(()));
     // A name with a NUL, which some take for its end.
     refused(&of(rule.clone()), &changed(&server, b"www.example.org0", b"ww\0.example.org0"), "of a name is not text");
-    refused(&of(rule.clone()), &changed(&server, b"\x82\x0fwww.", b"\x82\x0fww\0."), "no DNS name");
+    refused(&of(rule.clone()), &changed(&server, b"\x82\x0fwww.", b"\x82\x0fww\0."), "not a DNS name");
     // `FALSE` is left out in DER: it is the default.
     let explicit = changed(&server, b"\x01\x01\xff\x04\x02\x30\x00", b"\x01\x01\x00\x04\x02\x30\x00");
     refused(&of(rule.clone()), &explicit, "not in DER");
@@ -228,25 +228,25 @@ fn tokens() {
     let for_api = claims.replace('{', r#"{"aud":"api","#);
     assert_eq!(admit(&of(rule.clone()), &token(header, &for_api)), Ok(()));
     // RFC 8037, A.4, signs a text.
-    refused(&of(rule.clone()), b"eyJhbGciOiJFZERTQSJ9.RXhhbXBsZSBvZiBFZDI1NTE5IHNpZ25pbmc", "no JSON object");
+    refused(&of(rule.clone()), b"eyJhbGciOiJFZERTQSJ9.RXhhbXBsZSBvZiBFZDI1NTE5IHNpZ25pbmc", "not a JSON object");
 
     let rule = of(rule);
     for (header, claims, why) in [
         (r#"{"alg":"EdDSA"}"#, for_api.as_str(), "`typ` is missing"),
         (r#"{"alg":"EdDSA","typ":"JWT","crit":["b64"],"b64":false}"#, &for_api, "changes what is signed"),
-        (r#"{"alg":"none","alg":"EdDSA","typ":"JWT"}"#, &for_api, "there twice"),
-        (header, r#"{"iss":"joe","aud":"api","exp":1,"x":{"a":1,"a":2}}"#, "there twice"),
+        (r#"{"alg":"none","alg":"EdDSA","typ":"JWT"}"#, &for_api, "occurs twice"),
+        (header, r#"{"iss":"joe","aud":"api","exp":1,"x":{"a":1,"a":2}}"#, "occurs twice"),
         (header, r#"{"iss":"joe","aud":"api"}"#, "`exp` is missing"),
         (header, r#"{"iss":"joe","aud":"api","exp":1.5}"#, "whole number"),
         (header, r#"{"iss":"joe","aud":"api","exp":99999999999}"#, "allowed: 900 s"),
-        (header, r#"{"iss":"joe","aud":["api",7],"exp":1}"#, "something else than text"),
+        (header, r#"{"iss":"joe","aud":["api",7],"exp":1}"#, "a value that is not text"),
         (header, r#"{"iss":["joe"],"aud":"api","exp":1}"#, "`iss` is not text"),
-        (header, r#"{"iss":"joe","aud":"api","exp":1} "#, "no JSON object"),
+        (header, r#"{"iss":"joe","aud":"api","exp":1} "#, "not a JSON object"),
         // For others these are tokens for `admin`, without an end, and with an issuer like no other.
         (header, r#"{"iss":"joe","aud":"api","exp":1,"Aud":"admin"}"#, "another spelling of `aud`"),
         (header, r#"{"iss":"joe","aud":"api","exp":1,"EXP":99999999999}"#, "another spelling of `exp`"),
         (header, "{\"iss\":\"joe\",\"aud\":\"api\",\"exp\":1,\"i\u{17f}s\":\"x\"}", "another spelling of `iss`"),
-        (header, r#"{"iss":"joe","aud":"api","exp":1,"aud\u0000":"admin"}"#, "holds a NUL"),
+        (header, r#"{"iss":"joe","aud":"api","exp":1,"aud\u0000":"admin"}"#, "contains a NUL"),
         (r#"{"alg":"EdDSA","typ":"JWT","B64":false}"#, &for_api, "another spelling of `b64`"),
     ] {
         refused(&rule, &token(header, claims), why);

@@ -82,7 +82,7 @@ pub(super) fn admit_alternative_name(rule: &X509, name: &GeneralName) -> Checked
             }
             Err(Violation::from(format!("the IP address {address} is not allowed")))
         }
-        _ => Err(Violation::from("an alternative name is no DNS name, IP address or plain URI")),
+        _ => Err(Violation::from("an alternative name is not a DNS name, IP address or plain URI")),
     }
 }
 

@@ -134,6 +134,13 @@ pub struct SnapshotPage {
 }
 crate::wire_struct!(SnapshotPage { origin, membership, bytes });
 
+/// Whether a client has presented a second factor for dealing a key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SecondFactor {
+    Presented,
+    Absent,
+}
+
 /// A backup that a client may still collect, or an open session of the backup service.
 #[derive(Debug)]
 pub struct OpenBackup<'a, T> {
@@ -177,8 +184,9 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
     pub(crate) fn approvals(
         &self,
         key: KeyRecord,
-        with_factor: bool,
+        factor: SecondFactor,
     ) -> Result<Result<BTreeSet<Approval>, Refusal>, StoreFault> {
+        let with_factor = factor == SecondFactor::Presented;
         let circumstances = Circumstances { with_factor, ..Circumstances::of(self.body, self.time_ms) };
         reshare_approvals(self.tables, &self.asker, key, &circumstances)
     }
@@ -207,7 +215,13 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
         }
         // A planned version got its approvals and a second factor when the backup was begun.
         let Some(stored) = read(self.tables, &schema::key_record(&key))? else { return Ok(None) };
-        if !self.approvals(stored, is_planned)?.is_ok_and(|needed| is_planned || needed.is_empty()) {
+        let is_permitted = if is_planned {
+            // A planned version got its approvals and a second factor when the backup was begun.
+            self.approvals(stored, SecondFactor::Presented)?.is_ok()
+        } else {
+            self.approvals(stored, SecondFactor::Absent)?.is_ok_and(|needed| needed.is_empty())
+        };
+        if !is_permitted {
             return Ok(None);
         }
         let record: Option<VersionRecord> = read(self.tables, &schema::version(&key, version))?;
@@ -310,8 +324,9 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
             && manifest.membership == records::cluster(self.tables)?.membership
             && manifest.since <= Some(manifest.origin.index);
         let found = if is_of_this_state { self.increment(manifest.since)? } else { None };
-        let Some(increment) = found else { return Ok(agreement(false)) };
-        Ok(agreement(self.has_digest(increment, &manifest.increment, Format::First)?))
+        let Some(increment) = found else { return Ok(Err(manifest_mismatch())) };
+        let agrees = self.has_digest(increment, &manifest.increment, Format::First)?;
+        Ok(if agrees { Ok(()) } else { Err(manifest_mismatch()) })
     }
 
     /// Whether an increment has a digest in some format, from `oldest` on, that drops no restriction.
@@ -362,7 +377,7 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
             && root_at(self.tables, origin.index)? == Some(origin.root)
             && manifest.contents == Manifest::contents_of(&held)
             && self.is_file_content(&manifest.snapshot, contents.iter().map(|(key, _)| *key))?;
-        Ok(agreement(agrees))
+        Ok(if agrees { Ok(()) } else { Err(manifest_mismatch()) })
     }
 
     /// Whether this is the digest of the state in a backup file of any format.
@@ -390,7 +405,7 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
     }
 }
 
-fn agreement(agrees: bool) -> Result<(), Refusal> {
+fn manifest_mismatch() -> Refusal {
     let message = "the manifest does not match this node's state: keys, clients, policies or secrets differ";
-    if agrees { Ok(()) } else { Err(Refusal::new(ErrorCode::WrongState, message)) }
+    Refusal::new(ErrorCode::WrongState, message)
 }

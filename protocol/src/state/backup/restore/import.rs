@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::supplement::{KeyExtras, Supplement};
 use super::{Loaded, RestoreRecord, clear, forget_snapshot, gap, has_keys, secrets};
 use crate::base::error::{ErrorCode, Refusal};
-use crate::base::id::{Digest, Epoch, KeyVersion, NodeId, Threshold};
+use crate::base::id::{Digest, Epoch, KeyId, KeyVersion, NodeId, Threshold};
 use crate::base::limits;
 use crate::base::table::{Tables, Transaction, read};
 use crate::base::wire::Bytes;
 use crate::command::request::{DataGrant, Grant};
 use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::{CertificateCore, Ready};
+use crate::format::v1::genesis::Member;
 use crate::format::v1::key::Purpose;
 use crate::format::v2::backup::Origin;
 use crate::model::change::Change;
@@ -76,18 +77,22 @@ pub(super) fn load(
             false => rules.decode(&bytes).map(|snapshot| (snapshot, Supplement::default())),
         };
         drop(bytes);
-        let is_valid = |(snapshot, more): &(Snapshot, Supplement)| {
-            more.digest_with(snapshot) == digest
-                && (rules.has_restore_steps || more.additions.is_empty())
-                && (rules.remembers_removed_clients || more.clients.is_empty())
-        };
-        let Some((snapshot, supplement)) = decoded.ok().filter(is_valid) else {
+        let decoded = decoded.ok().filter(|(snapshot, supplement)| {
+            supplement.digest_with(snapshot) == digest && is_supported(supplement, rules)
+        });
+        let Some((snapshot, supplement)) = decoded else {
             return refuse(ErrorCode::InvalidArgument, "the uploaded snapshot is incomplete or malformed");
         };
         import_snapshot(tables, cx, snapshot)?;
         supplement.import(tables, cx)?;
     }
     Ok(clear(tables, &[schema::RESTORE_CHUNKS])?)
+}
+
+/// Whether a supplement holds only what the state version with these `rules` can restore.
+fn is_supported(supplement: &Supplement, rules: &Rules) -> bool {
+    (rules.has_restore_steps || supplement.additions.is_empty())
+        && (rules.remembers_removed_clients || supplement.clients.is_empty())
 }
 
 /// Imports a snapshot. Rules take effect at once, while keys and clients are staged. Everything is validated as if a
@@ -109,7 +114,7 @@ fn import_snapshot(tables: &mut Transaction<'_>, cx: &Execution<'_>, snapshot: S
     clear(tables, &[schema::CUSTODY, schema::CUSTODIANS])?;
     if let Some(custody) = &snapshot.custody {
         snapshot.custodians.iter().try_for_each(|custodian| custody::register(tables, custodian))?;
-        custody::set(tables, cluster, custody, false)?;
+        custody::set(tables, cluster, custody, custody::Onset::AtOnce)?;
     }
     for revocation in snapshot.revocations {
         tables.put(schema::revocation(&revocation.key, revocation.version), &Revocation { index, ..revocation });
@@ -166,13 +171,30 @@ fn check_votes(
         return refuse(ErrorCode::WrongState, "the shares belong to another attempt of the restore: repeat it");
     }
     let members = records::members(tables)?;
-    let has_voted = |node: &NodeId| {
-        members.get(node).zip(ready.get(node)).is_some_and(|(member, vote)| vote.verifies(core, *node, &member.key))
-    };
-    if ready.len() == roster.len() && roster.iter().all(has_voted) {
+    if ready.len() == roster.len() && roster.iter().all(|node| has_voted(&members, ready, core, *node)) {
         return Ok(());
     }
     refuse(ErrorCode::BadSignature, format!("not every holder voted for the shares of key `{}`", core.name))
+}
+
+/// Whether `node` is a member and `ready` has its valid READY vote for `core`.
+fn has_voted(
+    members: &BTreeMap<NodeId, Member>,
+    ready: &BTreeMap<NodeId, Ready>,
+    core: &CertificateCore,
+    node: NodeId,
+) -> bool {
+    members.get(&node).zip(ready.get(&node)).is_some_and(|(member, vote)| vote.verifies(core, node, &member.key))
+}
+
+/// The state in which a version comes back. No version is active until an administrator confirms its key.
+fn restored_state(key: &KeyId, saved: KeyState, number: KeyVersion, newest: KeyVersion) -> KeyState {
+    match saved {
+        // A version that expired before its successor was created was never marked as rotated. Nothing would resume it.
+        KeyState::Active | KeyState::Suspended if key.purpose().protects_data() && number < newest => KeyState::Rotated,
+        KeyState::Active => KeyState::Suspended,
+        other => other,
+    }
 }
 
 /// Activates a restored version. The outcome is that of any activation, so holders and voters certify the version as
@@ -215,14 +237,8 @@ pub(super) fn activate(
         |epoch| ShareSet { epoch, holders: core.holders.clone(), threshold: core.threshold, erased: BTreeSet::new() };
     let activated = BTreeMap::new();
     let heads = BTreeMap::new();
-    let protects_data = id.purpose().protects_data();
-    let state = match saved.state {
-        // A version that expired before its successor was created was never marked as rotated. Nothing would resume it.
-        KeyState::Active | KeyState::Suspended if protects_data && number < newest => KeyState::Rotated,
-        KeyState::Active => KeyState::Suspended,
-        other => other,
-    };
-    if protects_data {
+    let state = restored_state(id, saved.state, number, newest);
+    if id.purpose().protects_data() {
         tables.put(schema::key_controls(id), &Controls { suspended: true, ..controls });
     }
     let KeyExtras { deletion, is_excluded, earlier, is_post_quantum } =

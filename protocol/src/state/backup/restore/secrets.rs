@@ -11,7 +11,7 @@ use crate::format::schema::replicated as schema;
 use crate::format::v2::ciphertext::Ciphertext;
 use crate::model::purpose::KeyPurpose;
 use crate::state::backup::secrets::{SavedSecret, SavedSecrets};
-use crate::state::secrets::{SecretVersion, store};
+use crate::state::secrets::{SecretRecord, SecretVersion, store};
 use crate::state::{Stop, refuse};
 
 /// Validates and stores the secrets. The quota is not checked: a rollback can leave a cluster slightly above it, and
@@ -26,11 +26,10 @@ pub(super) fn import(
     let mut shared = BTreeMap::new();
     let gap = super::gap::length(tables)?;
     for (path, secret) in by_path {
-        let mut may_share = |client: &PublicKey| {
-            let count = shared.entry(*client).and_modify(|count| *count += 1).or_insert(1);
-            clients.contains(client) && *count <= limits::SECRET_SHARES_OF_CLIENT
-        };
-        if secret.record.path != path || !is_valid(&secret) || !secret.record.shares.keys().all(&mut may_share) {
+        if secret.record.path != path
+            || !is_valid(&secret)
+            || !secret.record.shares.keys().all(|client| count_share(&mut shared, clients, client))
+        {
             return refuse(ErrorCode::InvalidArgument, format!("the snapshot has an invalid secret `{path}`"));
         }
         let SavedSecret { mut record, values } = secret;
@@ -54,22 +53,35 @@ pub(super) fn import(
     Ok(())
 }
 
+/// Counts one more secret as shared with `client`. Returns whether that is one of the snapshot's `clients`, and still
+/// within its limit.
+fn count_share(counts: &mut BTreeMap<PublicKey, usize>, clients: &BTreeSet<PublicKey>, client: &PublicKey) -> bool {
+    let count = counts.entry(*client).and_modify(|count| *count += 1).or_insert(1);
+    clients.contains(client) && *count <= limits::SECRET_SHARES_OF_CLIENT
+}
+
 /// Whether valid requests could have produced this secret.
 fn is_valid(SavedSecret { record, values }: &SavedSecret) -> bool {
-    let is_version = |((number, version), value): ((&u32, &SecretVersion), &Ciphertext)| {
-        let grace_ms = version.grace.map_or(0, |(from_ms, until_ms)| until_ms.saturating_sub(from_ms));
-        (1..=record.latest).contains(number)
-            && (version.key, version.key_version) == (value.header.key, value.header.version)
-            && version.key.purpose() == KeyPurpose::Encrypt
-            && usize::try_from(version.length) == Ok(value.plaintext_len())
-            && SecretCommand::Put { secret: record.id(*number), ciphertext: value.clone(), grace_ms, chose_key: true }
-                .check()
-                .is_ok()
-    };
     record.versions.keys().eq(values.keys())
         && values.contains_key(&record.current)
         && record.closed.keys().all(|number| values.contains_key(number))
         && values.len() <= limits::SECRET_VERSIONS
         && record.shares.len() <= limits::SECRET_SHARES
-        && record.versions.iter().zip(values.values()).all(is_version)
+        && record
+            .versions
+            .iter()
+            .zip(values.values())
+            .all(|((number, version), value)| is_valid_version(record, *number, version, value))
+}
+
+/// Whether a valid request could have stored `value` as this version of the secret.
+fn is_valid_version(record: &SecretRecord, number: u32, version: &SecretVersion, value: &Ciphertext) -> bool {
+    let grace_ms = version.grace.map_or(0, |(from_ms, until_ms)| until_ms.saturating_sub(from_ms));
+    (1..=record.latest).contains(&number)
+        && (version.key, version.key_version) == (value.header.key, value.header.version)
+        && version.key.purpose() == KeyPurpose::Encrypt
+        && usize::try_from(version.length) == Ok(value.plaintext_len())
+        && SecretCommand::Put { secret: record.id(number), ciphertext: value.clone(), grace_ms, chose_key: true }
+            .check()
+            .is_ok()
 }

@@ -163,8 +163,8 @@ pub(super) fn check_not_withdrawn(
         return Ok(());
     }
     let confirmed = BTreeSet::from_iter(confirmed);
-    let is_about = |step: &&RestoreStep| step.withdrawn(cluster.time_ms).is_some_and(|it| confirmed.contains(&it));
-    match all(tables)?.iter().find(is_about) {
+    let now_ms = cluster.time_ms;
+    match all(tables)?.iter().find(|step| step.withdrawn(now_ms).is_some_and(|subject| confirmed.contains(&subject))) {
         Some(step) => refuse(ErrorCode::WrongState, format!("a strict restore confirms this only by name: {step}")),
         None => Ok(()),
     }
@@ -210,7 +210,7 @@ pub(super) fn note_forgotten(tables: &mut Transaction<'_>) -> Result<(), StoreFa
 fn abandoned(tables: &impl Tables, saved: SavedKey) -> Result<Option<RestoreStep>, StoreFault> {
     let restored =
         BTreeSet::from_iter(records::versions(tables, &saved.record.id)?.into_iter().map(|version| version.number));
-    let is_missing = |(number, version): &(_, &SavedVersion)| version.is_restorable(true) && !restored.contains(number);
+    let is_missing = |(number, version): &(_, &SavedVersion)| version.is_live() && !restored.contains(number);
     let name = saved.record.name;
     Ok(match saved.versions.iter().map(|(number, version)| (*number, version)).filter(is_missing).count() {
         0 => None,

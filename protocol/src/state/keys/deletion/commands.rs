@@ -2,7 +2,7 @@
 
 use super::{
     DeletionStatus, check_not_deleted, check_separate, check_unlocked, covers_current, min_wait_ms, note_cancelled,
-    order_destruction, scheduled, state_after_cancel, suspend_data_key,
+    schedule_destruction, scheduled, state_after_cancel, suspend_data_key,
 };
 use crate::base::error::ErrorCode;
 use crate::base::id::{KeyId, KeyVersion, Name};
@@ -188,7 +188,7 @@ fn delete_versions(
                 );
             }
         };
-        order_destruction(tables, cluster, key, &mut version, DestructionRecord { at_ms, before })??;
+        schedule_destruction(tables, cluster, key, &mut version, DestructionRecord { at_ms, before })??;
         rotations::plan(tables, cluster, key, &mut version);
         tables.put(schema::version(&key.id, version.number), &version);
         changed.push((version.number, version.state));
@@ -236,8 +236,8 @@ fn undelete_versions(
         check_separate(tables, key, &selected)?;
     }
     for mut version in selected {
-        let is_meant = covered.as_ref().map_or(!was_scheduled, |covered| covered.contains(&version.number));
-        if is_meant && version.is_pending_deletion(cluster.time_ms) {
+        let is_selected = covered.as_ref().map_or(!was_scheduled, |covered| covered.contains(&version.number));
+        if is_selected && version.is_pending_deletion(cluster.time_ms) {
             keys::change_version(tables, cluster, key, &mut version, Event::CancelDestroy, &Action::CancelDestroyKey)??;
             changed.push((version.number, version.state));
         }

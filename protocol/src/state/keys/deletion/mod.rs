@@ -152,16 +152,17 @@ pub(super) fn min_wait_ms(tables: &impl Tables, cluster: &ClusterRecord, key: &K
     Ok(rules.min_wait_ms.max(earliest_ms.unwrap_or(0).saturating_sub(now_ms)))
 }
 
-/// Orders the destruction of a version, unless it protects secrets or a restore has suspended that. The caller stores the version.
-pub(super) fn order_destruction(
+/// Schedules the destruction of a version, unless the version protects secrets or a restore has suspended deletion. The
+/// caller stores the version.
+pub(super) fn schedule_destruction(
     tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     key: &KeyRecord,
     version: &mut VersionRecord,
     destruction: DestructionRecord,
 ) -> Result<Result<(), Refusal>, StoreFault> {
-    let is_lifted = steps::check_lifted(tables, &RestoreStep::DeletionSuspended)?;
-    if let Err(refusal) = is_lifted.and(secrets::check_unused(tables, key, version.number)?) {
+    let lifted = steps::check_lifted(tables, &RestoreStep::DeletionSuspended)?;
+    if let Err(refusal) = lifted.and(secrets::check_unused(tables, key, version.number)?) {
         return Ok(Err(refusal));
     }
     tables.put(schema::destruction(destruction.at_ms, &key.id, version.number), &true);

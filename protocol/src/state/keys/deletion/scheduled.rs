@@ -19,8 +19,9 @@ pub(super) fn steps(key: &KeyRecord, selector: VersionSelector) -> impl Iterator
 
 /// Whether both the revocation and the destruction are scheduled, and the versions are out of use.
 fn is_pending(tables: &impl Tables, key: &KeyRecord, selector: VersionSelector) -> Result<bool, StoreFault> {
-    let has = |revokes| steps(key, selector).any(|step| is_revocation(step) == revokes);
-    Ok(has(true) && has(false) && !is_in_use(tables, key, selector)?)
+    let has_revocation = steps(key, selector).any(is_revocation);
+    let has_destruction = steps(key, selector).any(|step| !is_revocation(step));
+    Ok(has_revocation && has_destruction && !is_in_use(tables, key, selector)?)
 }
 
 /// Whether the whole key is deleted in this way.

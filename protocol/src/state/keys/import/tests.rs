@@ -6,6 +6,7 @@ use rand_chacha::ChaCha20Rng;
 use rand_core::SeedableRng as _;
 
 use super::*;
+use crate::base::error::Refusal;
 use crate::base::id::{Epoch, NodeId, RequestId};
 use crate::base::identity::Identity;
 use crate::base::table::{Overlay, write_to};
