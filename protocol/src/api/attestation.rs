@@ -28,7 +28,7 @@ pub struct Quote {
     pub key: Bytes,
     /// The signed `TPMS_ATTEST` structure.
     pub statement: Bytes,
-    /// ECDSA with SHA-256, in DER.
+    /// The signature over `statement`: ECDSA with SHA-256, in DER.
     pub signature: Bytes,
     /// The values of the quoted SHA-256 PCRs.
     pub pcrs: BTreeMap<u8, Digest>,
@@ -91,16 +91,16 @@ pub struct HolderQuote {
 crate::wire_struct!(HolderQuote { quote, signature });
 
 impl HolderQuote {
-    /// Countersigns.
+    /// Countersigns a quote with the holder's identity.
     #[must_use]
     pub fn new(quote: Quote, core: &CertificateCore, holder: &Identity) -> Self {
         Self { signature: holder.sign_tagged(DOMAIN, &core.cluster, &joined!(quote)), quote }
     }
 
-    /// Checks all but the TPM's own signature.
+    /// Checks the holder's countersignature and what the quote covers. The TPM's own signature is left to the caller.
     ///
     /// # Errors
-    /// What is wrong.
+    /// A description of the check that failed.
     pub fn check(&self, core: &CertificateCore, holder: &PublicKey, challenge: &str) -> Result<(), &'static str> {
         if !holder.verifies_tagged(DOMAIN, &core.cluster, &joined!(self.quote), &self.signature) {
             return Err("the node did not sign it");

@@ -11,9 +11,9 @@ use crate::command::membership::is_majority;
 /// elected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ballot {
-    /// The term.
+    /// The Raft term.
     pub term: u64,
-    /// The node.
+    /// The node that the voter follows.
     pub leader: NodeId,
 }
 crate::wire_struct!(Ballot { term, leader });
@@ -28,13 +28,14 @@ impl Ballot {
         identity.sign(Domain::Ballot, cluster, &encode(self))
     }
 
-    /// Whether a voter with this key signed it.
+    /// Whether the voter with this key signed the ballot.
     #[must_use]
     pub fn verifies(&self, key: &PublicKey, cluster: &ClusterId, grant: &Signature) -> bool {
         key.verifies(Domain::Ballot, cluster, &encode(self), grant)
     }
 
-    /// Whether a majority of these voters follow the leader. Its own vote needs no signature, since it claims to lead.
+    /// Whether a majority of these voters follow the leader. The leader's own vote needs no signature, since it claims
+    /// to lead.
     #[must_use]
     pub fn elects(&self, voters: &BTreeMap<NodeId, PublicKey>, cluster: &ClusterId, grants: &Grants) -> bool {
         let followers = voters.iter().filter(|(node, key)| {

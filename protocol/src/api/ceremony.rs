@@ -35,9 +35,9 @@ crate::wire_struct!(Record { plan, confirmations, attestations, certificate });
 pub struct Anchor {
     /// The request that closed the ceremony with that digest.
     pub request: SignedRequest,
-    /// Its outcome.
+    /// The outcome of the closing request.
     pub outcome: Outcome,
-    /// Signed positions of voters whose history includes it.
+    /// Signed positions of voters whose history includes the closing request.
     pub report: Report,
 }
 crate::wire_struct!(Anchor { request, outcome, report });
@@ -47,9 +47,10 @@ crate::wire_struct!(Anchor { request, outcome, report });
 pub struct Facts {
     /// Name of the key.
     pub name: Name,
-    /// Its id, and that of the ceremony.
+    /// The key's id, which also identifies the ceremony.
     pub key: KeyId,
-    /// Its public key; of other suites than Ed25519, the 32 bytes that identify it. The certificate has the whole.
+    /// The public key; for suites other than Ed25519, only the 32 bytes that identify it. The certificate has the whole
+    /// key.
     pub public_key: [u8; 32],
     /// The check value that the participants compared.
     pub check: Digest,
@@ -57,7 +58,7 @@ pub struct Facts {
     pub plan: RosterPlan,
     /// The participants, and the release that the holders run.
     pub ceremony: KeyCeremony,
-    /// The participant that planned it.
+    /// The participant that planned the ceremony.
     pub planned_by: PublicKey,
 }
 
@@ -103,7 +104,8 @@ impl Record {
         Ok(Facts { name, key, public_key, check, plan, ceremony, planned_by })
     }
 
-    /// The key's id is derived from the plan, so a holder that certified the key also accepted the plan.
+    /// Checks that the certificate is valid and is for the planned key. The key's id is derived from the plan, so a
+    /// holder that certified the key also accepted the plan.
     fn check_certificate(
         &self,
         followed: &Followed,

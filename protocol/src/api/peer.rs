@@ -35,29 +35,29 @@ pub enum RaftCall {
     Vote(Bytes),
     /// Ask whether a vote would be granted.
     PreVote(Bytes),
-    /// Begin a snapshot: vote and metadata, the head of its checkpoint, signatures over that head.
+    /// Begins the transfer of a snapshot.
     SnapshotBegin {
-        /// Vote and metadata.
+        /// Raft's vote and snapshot metadata.
         meta: Bytes,
-        /// The checkpoint.
+        /// The head of the history at which the snapshot was taken.
         head: Head,
-        /// Signed by voters.
+        /// The voters' signatures over `head`.
         signatures: Vec<(NodeId, Signature)>,
         /// The signed ballots that elected the leader.
         grants: Grants,
     },
-    /// The next pairs of the stream, in order.
+    /// The next key-value pairs of the snapshot, in order.
     SnapshotChunk {
-        /// Index of the checkpoint.
+        /// The log index of the snapshot.
         index: u64,
         /// Number of the chunk, from 0.
         number: u64,
         /// Keys and values, ascending.
         pairs: Vec<(Bytes, Bytes)>,
     },
-    /// All chunks were sent: install.
+    /// Ends the transfer: all chunks were sent, and the receiver installs the snapshot.
     SnapshotEnd {
-        /// Index of the checkpoint.
+        /// The log index of the snapshot.
         index: u64,
         /// Number of chunks.
         chunks: u64,
@@ -116,7 +116,7 @@ pub enum WorkCall {
         version: KeyVersion,
         /// The epoch of the shares.
         epoch: Epoch,
-        /// How many pairs.
+        /// The number of nonce pairs in the batch.
         pairs: u16,
     },
     /// Requests signature shares in one round, sending the request and the package together.
@@ -125,14 +125,14 @@ pub enum WorkCall {
     Checkpoint {
         /// The head.
         head: Head,
-        /// By the caller.
+        /// The caller's signature over `head`.
         signature: Signature,
     },
     /// A subshare of a redistribution.
     Subshare(SubshareMessage),
     /// Requests the membership links after a version.
     Chain {
-        /// The version.
+        /// The last membership version that the caller knows.
         after: u64,
     },
     /// Requests the node's signed position (`docs/spec/fresh.md`).
@@ -176,9 +176,9 @@ pub enum PeerCall {
     Evaluate(Arc<evaluate::Call>),
     /// Asks the leader to advance state time, because a time lock waits for it.
     Tick,
-    /// A step towards a signature of another suite than Ed25519. Answered with a [`multiparty::Answer`], like the next.
+    /// A step towards a signature in a suite other than Ed25519. Answered with a [`multiparty::Answer`].
     Multiparty(Arc<multiparty::Call>),
-    /// A message of a multiparty session.
+    /// A message of a multiparty session. Answered with a [`multiparty::Answer`].
     Session(multiparty::Message),
     /// Requests the node's [`Capacity`]. Answered with a [`CapacityAnswer`].
     Capacity,
@@ -257,24 +257,25 @@ impl Wire for PeerCall {
 /// The answer to [`PeerCall::Evaluate`].
 #[derive(Debug, Clone)]
 pub enum EvaluateAnswer {
-    /// Encoded like [`WorkAnswer::Refused`].
+    /// The holder refused. Encoded like [`WorkAnswer::Refused`].
     Refused(Refusal),
     /// The holder's contribution.
     Contribution(Contribution),
 }
 crate::wire_enum!(EvaluateAnswer { 2 => Refused(refusal), 50 => Contribution(contribution) });
 
-/// What decides whether a node that is up can use its shares. It has no text, so a faulty peer can misreport only itself.
+/// The resources that decide whether a running node can use its shares. It has no text fields, so a faulty peer can
+/// misreport only itself.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Capacity {
-    /// Free bytes on the file system of its store.
+    /// Free bytes on the file system of the node's store.
     pub disk_free_bytes: u64,
-    /// The size of its usage log.
+    /// The size of the node's usage log, in bytes.
     pub usage_log_bytes: u64,
-    /// The size at which that log is full.
+    /// The size at which the node's usage log is full, in bytes.
     pub usage_log_max_bytes: u64,
-    /// How far its system clock has jumped ahead, in milliseconds, while it does not follow the jump.
+    /// How far the node's system clock has jumped ahead, in milliseconds, while the node does not follow the jump.
     pub clock_jump_ms: Option<u64>,
 }
 crate::wire_struct!(Capacity { disk_free_bytes, usage_log_bytes, usage_log_max_bytes, clock_jump_ms });
@@ -283,7 +284,7 @@ crate::wire_struct!(Capacity { disk_free_bytes, usage_log_bytes, usage_log_max_b
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum CapacityAnswer {
-    /// Encoded like [`WorkAnswer::Refused`], with which earlier releases answer.
+    /// The node refused, as earlier releases do. Encoded like [`WorkAnswer::Refused`].
     Refused(Refusal),
     /// The node's capacity.
     Capacity(Capacity),
@@ -293,17 +294,17 @@ crate::wire_enum!(CapacityAnswer { 2 => Refused(refusal), 54 => Capacity(capacit
 /// A node's status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerStatus {
-    /// Its role in Raft.
+    /// The node's role in Raft.
     pub role: String,
-    /// The last log index that it applied.
+    /// The last log index that the node applied.
     pub applied_index: u64,
-    /// Its release.
+    /// The release that the node runs.
     pub release: String,
-    /// Its boot.
+    /// The node's current boot.
     pub boot: BootId,
-    /// Newest state version that its release knows.
+    /// The newest state version that the node's release supports.
     pub state_version: u32,
-    /// Its clock when it answered, milliseconds since 1970.
+    /// The node's clock when it answered, milliseconds since 1970.
     pub time_ms: u64,
 }
 crate::wire_struct!(PeerStatus { role, applied_index, release, boot, state_version, time_ms });
@@ -325,14 +326,14 @@ pub enum WorkAnswer {
     Proposed {
         /// Index of the entry.
         index: u64,
-        /// Its outcome.
+        /// The outcome of the entry.
         outcome: Outcome,
     },
     /// The read index: the caller must apply at least this far before it reads.
     ReadIndex(u64),
-    /// Commitments.
+    /// The holder's nonce commitments, for FROST round 1.
     Commitments(Commitments),
-    /// Shares.
+    /// The holder's signature shares.
     Shares(Shares),
     /// A nonce batch.
     Lot(Lot),
@@ -377,7 +378,7 @@ impl Signers {
 }
 
 impl Lot {
-    /// The call that requests a batch.
+    /// The call that requests a nonce batch of `pairs` nonce pairs.
     #[must_use]
     pub fn call(pairs: usize) -> WorkCall {
         let (key, version, epoch) = ANY_KEY;

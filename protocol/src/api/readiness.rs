@@ -12,7 +12,7 @@ pub const CAUSE: &str = "cause";
 /// The code of the cause that keeps a node from signing, although it takes part in everything else.
 pub const USAGE_LOG_FULL: &str = "usage_log_full";
 
-/// The same for a disk that is nearly full.
+/// The code of the cause that reports a nearly full disk, which also keeps a node from signing.
 pub const DISK_FULL: &str = "disk_full";
 
 /// How much a health condition affects the service, least first.
@@ -37,15 +37,15 @@ impl_names!(Impact { Risk => "risk", Degraded => "degraded", NotReady => "not_re
 pub struct ProblemView {
     /// The stable name of the condition, such as `disk_low`. Later releases add conditions.
     pub code: String,
-    /// How much it affects the service.
+    /// How much the condition affects the service.
     pub impact: Impact,
-    /// The node that it concerns, if it concerns one.
+    /// The node that the condition concerns, if it concerns one.
     pub node: Option<NodeId>,
-    /// The first few keys that it concerns.
+    /// The first few keys that the condition concerns.
     pub keys: Vec<Name>,
-    /// What is wrong, with the names of that node and those keys.
+    /// What is wrong, with the names of the node and keys concerned.
     pub detail: String,
-    /// What to do about it.
+    /// What to do about the condition.
     pub advice: String,
 }
 crate::wire_struct!(ProblemView { code, impact, node, keys, detail, advice });
@@ -77,7 +77,7 @@ pub struct Cause {
     pub code: String,
     /// What is wrong.
     pub detail: String,
-    /// What to do about it.
+    /// What to do about the cause.
     pub advice: String,
 }
 

@@ -18,7 +18,7 @@ type Marker = [u8; 7];
 const PURPOSE: Marker = *b"\0purpos";
 const SUITE: Marker = *b"\0suite\0";
 const IMPORTED: [u8; 8] = *b"\0import\0";
-/// Where [`IMPORTED`] begins.
+/// The offset in a key id at which [`IMPORTED`] begins.
 const ORIGIN_AT: usize = 16;
 
 impl KeyId {
@@ -53,13 +53,13 @@ impl KeyId {
         if is_marked { KeyOrigin::Imported } else { KeyOrigin::Generated }
     }
 
-    /// Where one of its versions came from. A rotation generates the new version, if the suite allows that.
+    /// Where a version of this key came from. A rotation generates the new version, if the suite allows that.
     #[must_use]
     pub fn origin_of(&self, version: KeyVersion) -> KeyOrigin {
         if version == KeyVersion::FIRST || !self.suite().is_generated() { self.origin() } else { KeyOrigin::Generated }
     }
 
-    /// The same id for a key of this origin.
+    /// This id, with the marker of `origin`.
     pub(crate) fn with_origin(self, origin: KeyOrigin) -> Self {
         let mut id = *self.as_bytes();
         match origin {

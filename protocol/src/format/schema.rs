@@ -34,7 +34,7 @@ macro_rules! schema {
     };
 }
 
-/// Like `schema!`, with an enum of the tables, so that a `match` must handle a new one.
+/// Defines tables as `schema!` does, and also an enum of them, so that a `match` must handle a new table.
 macro_rules! enumerated_schema {
     ($($(#[$doc:meta])* $prefix_name:ident = $prefix:literal, $function:ident $arguments:tt;)*) => {
         schema! { $($(#[$doc])* $prefix_name = $prefix, $function $arguments;)* }
@@ -106,13 +106,13 @@ pub mod replicated {
         SUBJECTS = b'>', subjects(client: &Name => client.as_str().as_bytes());
         /// A session that has not been swept, by its identity.
         SESSIONS = b'[', session(identity: &PublicKey => identity.as_bytes());
-        /// Whom sessions act for, by its id.
+        /// The principal that sessions act for, by its id.
         PRINCIPALS = b']', principal(id: &PublicKey => id.as_bytes());
         /// Whom an ended session or a removed principal stood for.
         ENDED_SESSIONS = b'{', ended_session(identity: &PublicKey => identity.as_bytes());
-        /// An index of those three tables, by table and by the time at which a row is removed.
+        /// An index of sessions, principals and ended sessions, by table and by the time at which a row is removed.
         SESSION_EXPIRIES = b'}', session_expiry(table: &[u8] => table, at_ms: u64 => at_ms.to_be_bytes(), identity: &PublicKey => identity.as_bytes());
-        /// The number of rows in one of those tables, or of the sessions of one login role or owner.
+        /// The number of sessions, principals or ended sessions, or of the sessions of one login role or owner.
         SESSION_COUNTS = b'|', session_count(table: &[u8] => table, role: &str => role.as_bytes());
         /// The last entry that revoked a session (singleton).
         SESSION_REVOCATION = b';', session_revocation();
@@ -206,9 +206,9 @@ pub mod replicated {
         RESTORE = b'I', restore();
         /// A piece of the snapshot that is being uploaded.
         RESTORE_CHUNKS = b'J', restore_chunk(number: u32 => number.to_be_bytes());
-        /// A key of that snapshot, until the restore is finished.
+        /// A key of the snapshot that is being restored, until the restore is finished.
         RESTORED_KEYS = b'N', restored_key(id: &KeyId => id.as_bytes());
-        /// A client of that snapshot, until it is confirmed.
+        /// A client of the snapshot that is being restored, until the client is confirmed.
         RESTORED_CLIENTS = b'Y', restored_client(name: &Name => name.as_str().as_bytes());
         /// The lowest number that a later version of a restored key may have.
         VERSION_FLOORS = b'^', version_floor(id: &KeyId => id.as_bytes());
@@ -262,7 +262,7 @@ pub mod replicated {
         DELEGATIONS = 0x88, delegation(kind: u8 => [kind], path: &[u8] => path);
         /// An index of auth roles, by the hash of their name and of their role id, and by their owner and path.
         AUTH_ROLE_NAMES = 0x89, auth_role_name(hash: &Digest => hash.as_bytes(), path: &[u8] => path);
-        /// The stored size of an owner's records, or under the empty name of all.
+        /// The stored size of an owner's records; under the empty name, the total of all owners.
         DELEGATION_SIZES = 0x8a, delegation_size(owner: &str => owner.as_bytes());
         /// The records of an owner in [`RESTORED_CLIENTS`], until it is confirmed.
         RESTORED_OWNERS = 0x8b, restored_owner(client: &Name => client.as_str().as_bytes());
@@ -270,9 +270,10 @@ pub mod replicated {
         MOUNT_KEYS = 0x8c, mount_keys(mount: &Name => mount.as_str().as_bytes());
         /// A certificate that a PKI mount has issued, by its serial number.
         CERTIFICATES = 0x8d, certificate(mount: &Name => mount.as_str().as_bytes(), serial: &[u8] => [&[0], serial].concat());
-        /// An index of those, by mount and expiry.
+        /// An index of issued certificates, by mount and expiry.
         CERTIFICATE_EXPIRIES = 0x8e, certificate_expiry(mount: &Name => [mount.as_str().as_bytes(), &[0]].concat(), at_s: u64 => at_s.to_be_bytes(), serial: &[u8] => serial);
-        /// The stored size of those whose mounts have a first segment, or under the empty name of all.
+        /// The stored size of issued certificates, by the first segment of their mount's path; under the empty name,
+        /// the total.
         CERTIFICATES_SIZES = 0x8f, certificates_size(first: &str => first.as_bytes());
         /// The suspension of a client, by its name.
         SUSPENSIONS = 0x90, suspension(client: &Name => client.as_str().as_bytes());
@@ -288,7 +289,7 @@ pub mod replicated {
         IMPORTS = b'\'', import(id: &KeyId => id.as_bytes(), number: KeyVersion => number.get().to_be_bytes());
         /// A credential lease, by mount and id.
         CREDENTIAL_LEASES = b'\\', credential_lease(mount: &Name => mount.as_str().as_bytes(), id: &LeaseId => [&[0], id.as_bytes().as_slice()].concat());
-        /// The number of those in a mount, or under the empty name in the cluster.
+        /// The number of credential leases in a mount; under the empty name, in the whole cluster.
         CREDENTIAL_LEASE_COUNTS = b' ', credential_lease_count(mount: &str => mount.as_bytes());
         /// Node of the history tree, by level and position.
         TREE = b'T', tree(level: u8 => [level], position: u64 => position.to_be_bytes());
@@ -381,7 +382,7 @@ pub mod private {
         ERASE_INTENTS = b'e', erase_intent(record: &Digest => record.as_bytes());
         /// The start certificate.
         START = b'S', start();
-        /// Proof that a voter signed two histories, by voter.
+        /// Proof that a voter equivocated, by signing two conflicting histories; by voter.
         EQUIVOCATIONS = b'q', equivocation(node: NodeId => node.get().to_be_bytes());
         /// A blame against another node, numbered from 1 for each node.
         BLAMES = b'B', blame(accused: NodeId => accused.get().to_be_bytes(), number: u64 => number.to_be_bytes());

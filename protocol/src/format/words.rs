@@ -7,7 +7,7 @@ use crate::base::id::NodeId;
 use crate::crypto::group::Group;
 use crate::model::public_shares::PublicShares;
 
-/// 32 bytes of a list.
+/// One 32-byte element of a list of points.
 pub(crate) type Word = [u8; 32];
 
 /// How many words a list has in addition to one per point.
@@ -35,8 +35,8 @@ pub(crate) fn unpack<G: Group>(words: &[Word]) -> Option<Vec<G::Encoding>> {
 }
 
 impl<G: Group> PublicShares<G> {
-    /// From the `public_key` and `verifying_shares` of a certificate core. They are one list of points, followed by the
-    /// holder keys.
+    /// Decodes the `public_key` and `verifying_shares` of a certificate core. They are one list of points, followed by
+    /// the holder keys.
     pub(super) fn from_words(roster: &[NodeId], public_key: Word, rest: &[Word]) -> Option<Self> {
         let (shares, holder_keys) = rest.split_at_checked(roster.len() + extra::<G>())?;
         let mut points = unpack::<G>(&[&[public_key], shares].concat())?.into_iter();

@@ -1,4 +1,4 @@
-//! Who stood behind the identity that signed a request, and when.
+//! The client or session behind the identity that signed a request, at a given time.
 
 use crate::base::id::Name;
 
@@ -9,16 +9,16 @@ pub enum Actor {
     Client(Name),
     /// A session, whose identity is the accessor of its token.
     Session {
-        /// The client whose rights it has, unless it has those of a login role.
+        /// The client whose rights the session has, unless it has those of a login role.
         client: Option<Name>,
-        /// `ROLE:SUBJECT`, unless a client opened it for itself.
+        /// The session's `ROLE:SUBJECT`, unless a client opened the session for itself.
         subject: Option<String>,
     },
 }
 crate::wire_enum!(Actor { 1 => Client(name), 2 => Session { client, subject } });
 
 impl Actor {
-    /// The client that it is, or acts for.
+    /// The client that the actor is, or acts for.
     #[must_use]
     pub const fn client(&self) -> Option<&Name> {
         match self {
@@ -27,7 +27,7 @@ impl Actor {
         }
     }
 
-    /// Its `ROLE:SUBJECT`.
+    /// The `ROLE:SUBJECT` of a session that a login opened.
     #[must_use]
     pub fn subject(&self) -> Option<&str> {
         match self {
@@ -37,14 +37,14 @@ impl Actor {
     }
 }
 
-/// A period in which an identity stood for one actor. Both ends are inclusive, in milliseconds since 1970.
+/// A period in which an identity belonged to one actor. Both ends are inclusive, in milliseconds since 1970.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tenure {
-    /// Whom it stood for.
+    /// The actor that the identity belonged to.
     pub actor: Actor,
-    /// The start.
+    /// The start of the period.
     pub from_ms: u64,
-    /// The end.
+    /// The end of the period.
     pub until_ms: u64,
 }
 crate::wire_struct!(Tenure { actor, from_ms, until_ms });

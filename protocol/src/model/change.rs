@@ -69,7 +69,7 @@ pub(crate) enum Change {
     },
     /// Any number of clients, groups, policies, tenants and login roles changed at once.
     AllAccess,
-    /// A piece of such a change was uploaded.
+    /// A piece of an atomic change of access was uploaded.
     AccessPiece,
     /// A session was opened or renewed.
     Session,
@@ -82,7 +82,7 @@ pub(crate) enum Change {
         proposal: Digest,
     },
     ProposalJustified,
-    /// The steps of a replacement may follow.
+    /// A replacement was approved, so its steps may follow.
     ReplacementPlanned,
     /// An approved use of a key is allowed until `until_ms`, in state time.
     UseAllowed {
@@ -111,7 +111,7 @@ pub(crate) enum Change {
     BackupWritten,
     /// A restore took a step other than activating a version.
     RestoreAdvanced,
-    /// `core` is the digest of its certificate core.
+    /// A restore activated a version. `core` is the digest of its certificate core.
     VersionRestored {
         key: KeyId,
         version: KeyVersion,
@@ -119,7 +119,7 @@ pub(crate) enum Change {
     },
 
     // The cluster.
-    /// `request` and `membership` are the digests of the request, and of the membership that it made.
+    /// The membership changed. `request` and `membership` are the digests of the request and of the new membership.
     Membership {
         version: u64,
         request: Digest,

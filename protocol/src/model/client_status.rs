@@ -1,4 +1,4 @@
-//! What the cluster remembers of the clients that it has shut out.
+//! The records of suspended and removed clients.
 
 use crate::base::id::Name;
 use crate::base::identity::PublicKey;
@@ -9,9 +9,9 @@ use crate::base::identity::PublicKey;
 pub struct Suspension {
     /// The client.
     pub client: Name,
-    /// The administrator that suspended it.
+    /// The administrator that suspended the client.
     pub by: Name,
-    /// When, in milliseconds since 1970.
+    /// When the client was suspended, in milliseconds since 1970.
     pub since_ms: u64,
 }
 crate::wire_struct!(Suspension { client, by, since_ms });
@@ -26,9 +26,9 @@ pub struct RemovedClient {
     pub name: Name,
     /// Who asked for the removal.
     pub by: Name,
-    /// When it was registered, in milliseconds since 1970.
+    /// When the client was registered, in milliseconds since 1970.
     pub added_ms: u64,
-    /// When it was removed, in milliseconds since 1970.
+    /// When the client was removed, in milliseconds since 1970.
     pub removed_ms: u64,
 }
 crate::wire_struct!(RemovedClient { key, name, by, added_ms, removed_ms });

@@ -26,7 +26,7 @@ pub enum AuthMethod {
     Kubernetes,
     /// A JSON Web Token, or a sign-in by browser.
     Jwt,
-    /// The same under Vault's other name for it.
+    /// A JSON Web Token or a sign-in by browser, under Vault's other name for the `jwt` method.
     Oidc,
 }
 crate::wire_enum!(AuthMethod { 1 => AppRole, 2 => Kubernetes, 3 => Jwt, 4 => Oidc });
@@ -43,9 +43,9 @@ impl AuthMethod {
 /// A Vault ACL policy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AclPolicy {
-    /// Its name.
+    /// The policy's name.
     pub name: Name,
-    /// HCL or JSON, as it was written.
+    /// The policy's text in HCL or JSON, as it was written.
     pub text: String,
 }
 crate::wire_struct!(AclPolicy { name, text });
@@ -53,11 +53,11 @@ crate::wire_struct!(AclPolicy { name, text });
 /// An enabled auth method.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AuthMount {
-    /// Its path below `auth/`, without the tenant.
+    /// The mount's path below `auth/`, without the tenant.
     pub path: Name,
-    /// Its method, which never changes.
+    /// The mount's auth method, which never changes.
     pub method: AuthMethod,
-    /// Its tuning and configuration, in JSON.
+    /// The mount's tuning and configuration, in JSON.
     pub settings: String,
 }
 crate::wire_struct!(AuthMount { path, method, settings });
@@ -65,13 +65,13 @@ crate::wire_struct!(AuthMount { path, method, settings });
 /// A role of an auth mount.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AuthRole {
-    /// The path of its mount.
+    /// The path of the role's auth mount.
     pub mount: Name,
-    /// Its name.
+    /// The role's name.
     pub name: Name,
-    /// For AppRole, what a login gives in place of the name.
+    /// For AppRole, the id that a login presents in place of the role's name.
     pub role_id: Option<String>,
-    /// The policies of its sessions.
+    /// The policies of the role's sessions.
     pub policies: BTreeSet<Name>,
     /// What a login must show, and the lifetimes of sessions, in JSON.
     pub settings: String,
@@ -79,14 +79,15 @@ pub struct AuthRole {
 crate::wire_struct!(AuthRole { mount, name, role_id, policies, settings });
 
 impl AuthRole {
-    /// What a login calls it.
+    /// The name by which a login refers to the role: its role id if it has one, otherwise its name.
     #[must_use]
     pub fn login_name(&self) -> &str {
         self.role_id.as_deref().unwrap_or(self.name.as_str())
     }
 }
 
-/// How nodes learn a role's name or role id from a login. One that is mistyped may be a secret.
+/// The hash under which a login sends a role's name or role id to the nodes. The text itself is not sent, because a
+/// mistyped one may be a secret.
 #[must_use]
 pub fn login_name_hash(name: &str) -> Digest {
     tagged_hash("symbolon/login-name/v1", name.as_bytes())
@@ -95,17 +96,17 @@ pub fn login_name_hash(name: &str) -> Digest {
 /// A secret id of an AppRole.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SecretId {
-    /// The path of its mount.
+    /// The path of the auth mount.
     pub mount: Name,
-    /// Its role.
+    /// The role that the secret id logs in to.
     pub role: Name,
-    /// Its hash, which is also its accessor.
+    /// The hash of the secret id, which is also its accessor.
     pub hash: Digest,
-    /// When it expires, in milliseconds since 1970.
+    /// When the secret id expires, in milliseconds since 1970.
     pub expires_ms: Option<u64>,
     /// The logins that are left, if they are counted.
     pub uses_left: Option<u32>,
-    /// Its metadata and networks, in JSON.
+    /// The secret id's metadata and allowed networks, in JSON.
     pub settings: String,
 }
 crate::wire_struct!(SecretId { mount, role, hash, expires_ms, uses_left, settings });
@@ -117,29 +118,29 @@ pub struct GroupAlias {
     pub mount: Name,
     /// The value of the role's `groups_claim`.
     pub name: String,
-    /// Its id and metadata, in JSON.
+    /// The alias's id and metadata, in JSON.
     pub settings: String,
 }
 crate::wire_struct!(GroupAlias { mount, name, settings });
 
-/// Policies for those whose login shows a claim.
+/// A Vault external group: policies for every subject whose login shows a certain claim.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExternalGroup {
-    /// Its id, which stays when it is renamed.
+    /// The group's id, which does not change when the group is renamed.
     pub id: Name,
-    /// Its name as agents compare it, which no other group has.
+    /// The group's name in the normalised form that agents compare. No other group has it.
     pub folded_name: String,
-    /// The policies of its members.
+    /// The policies of the group's members.
     pub policies: BTreeSet<Name>,
-    /// Who its members are. Removing the mount removes it.
+    /// The claim that makes a subject a member. Removing its auth mount removes the alias.
     pub alias: Option<GroupAlias>,
-    /// Its name and metadata, in JSON.
+    /// The group's name and metadata, in JSON.
     pub settings: String,
 }
 crate::wire_struct!(ExternalGroup { id, folded_name, policies, alias, settings });
 
 impl ExternalGroup {
-    /// The mount at which its members log in.
+    /// The auth mount at which the group's members log in.
     #[must_use]
     pub fn mount(&self) -> Option<&Name> {
         self.alias.as_ref().map(|alias| &alias.mount)
@@ -149,9 +150,10 @@ impl ExternalGroup {
 /// An owner's consent that its policies may grant administration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Administration {
-    /// The policies whose rules took effect by it, for approvers and auditors. Later policies grant administration too.
+    /// The policies whose administrative rules took effect through this consent, for approvers and auditors. Later
+    /// policies grant administration too.
     pub gaining: BTreeSet<Name>,
-    /// The revision at which those were found.
+    /// The revision of the owner's records at which `gaining` was computed.
     pub revision: u64,
 }
 crate::wire_struct!(Administration { gaining, revision });
@@ -165,7 +167,7 @@ pub struct Authored {
 crate::wire_struct!(Authored { mount, role });
 
 impl Authored {
-    /// `None` for a record that admits no session.
+    /// Identifies the record with this id. `None` for a record that admits no session.
     #[must_use]
     pub fn of(id: &RecordId) -> Option<Self> {
         let (mount, role) = match id.clone() {
@@ -201,7 +203,7 @@ pub enum Author {
 crate::wire_enum!(Author { 1 => Subject(subject), 2 => Unknown });
 
 impl Author {
-    /// Whether it may be one of these subjects.
+    /// Whether the author may be one of `subjects`. An unknown author may be any of them.
     pub(crate) fn may_be_among(&self, subjects: &BTreeSet<String>) -> bool {
         match self {
             Self::Subject(subject) => subjects.contains(subject),
@@ -219,10 +221,11 @@ impl fmt::Display for Author {
     }
 }
 
-/// The subjects whose tokens wrote a record. The proposals of the sessions that it admits count as theirs.
+/// The subjects whose tokens wrote a record. Proposals by the sessions that the record admits count as these subjects'
+/// own.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Authors {
-    /// The record.
+    /// The record that the subjects wrote.
     pub of: Authored,
     /// The subjects, the latest last.
     pub subjects: Vec<Author>,
@@ -231,7 +234,7 @@ pub struct Authors {
 }
 crate::wire_struct!(Authors { of, subjects, is_saved });
 
-/// The number in an auth mount's accessor. Templates name a mount by it, so a restore must keep it.
+/// The number in an auth mount's accessor. Policy templates name a mount by its accessor, so a restore must keep it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Accessor {
     /// The path of the mount.
@@ -285,11 +288,11 @@ pub enum RecordId {
     SecretId(Name, Name, Digest),
     /// The id of an external group.
     Group(Name),
-    /// An owner has at most one.
+    /// The consent to administration by policy. An owner has at most one.
     Administration,
-    /// The record whose authors it has.
+    /// The list of the authors of the given record.
     Authors(Authored),
-    /// The path of a mount.
+    /// The accessor of the auth mount at this path.
     Accessor(Name),
 }
 crate::wire_enum!(RecordId {
@@ -343,22 +346,23 @@ impl RecordId {
         }
     }
 
-    /// Whether the cluster keeps it about its parent, so that no request writes or removes it.
+    /// Whether this is a record that the cluster itself keeps about its parent, so that no request writes or removes
+    /// it.
     pub(crate) const fn is_annotation(&self) -> bool {
         matches!(self, Self::Authors(_) | Self::Accessor(_))
     }
 
-    /// Whether adding it can narrow access, since a policy may deny.
+    /// Whether adding this record can narrow access, since a policy may deny.
     pub(crate) const fn may_deny(&self) -> bool {
         matches!(self, Self::Policy(_) | Self::Group(_))
     }
 
-    /// Whether state version 4, and the second format of backups, have its kind.
+    /// Whether state version 4, and the second format of backups, have this kind of record.
     pub(crate) const fn is_of_version_4(&self) -> bool {
         matches!(self, Self::Policy(_) | Self::Mount(_) | Self::Role(..) | Self::SecretId(..))
     }
 
-    /// Whether it is `other`, or lies below it.
+    /// Whether this record is `other`, or a descendant of it.
     pub(crate) fn is_within(&self, other: &Self) -> bool {
         self == other || self.parent().is_some_and(|parent| parent.is_within(other))
     }
@@ -391,7 +395,7 @@ pub(crate) fn check_policy_count(policies: &BTreeSet<Name>) -> Result<(), Refusa
 }
 
 impl Record {
-    /// Its id.
+    /// The record's id.
     #[must_use]
     pub fn id(&self) -> RecordId {
         match self {
@@ -406,7 +410,8 @@ impl Record {
         }
     }
 
-    /// Whether backups hold it. A restore would give a counted secret id its uses back.
+    /// Whether backups hold this record. They omit a secret id with counted uses, because a restore would give it its
+    /// uses back.
     pub(crate) const fn is_saved(&self) -> bool {
         !matches!(
             self,
@@ -414,10 +419,10 @@ impl Record {
         )
     }
 
-    /// Checks its limits.
+    /// Checks the record's size and the form of its fields.
     ///
     /// # Errors
-    /// `invalid_argument` or `too_large`, naming the first one that is broken.
+    /// `invalid_argument` or `too_large`, naming the first limit that is exceeded.
     pub fn check(&self) -> Result<(), Refusal> {
         if encode(self).len() > limits::DELEGATION_RECORD_BYTES {
             let message = format!("{} has more than {} bytes", self.id(), limits::DELEGATION_RECORD_BYTES);
@@ -452,7 +457,7 @@ impl Record {
         }
     }
 
-    /// Everything but its id, for approvers.
+    /// Describes everything but the record's id, for approvers.
     pub(crate) fn describe(&self) -> String {
         match self {
             Self::Policy(policy) => format!("{:?}", policy.text),
@@ -494,7 +499,7 @@ pub struct LoggedIn {
     pub mount: Name,
     /// The role.
     pub role: Name,
-    /// Distinguishes it from other roles that had this name.
+    /// A log index that distinguishes the role from other roles that had this name.
     pub(crate) role_index: u64,
 }
 crate::wire_struct!(LoggedIn { mount, role, role_index });
@@ -502,14 +507,14 @@ crate::wire_struct!(LoggedIn { mount, role, role_index });
 /// Vault's kinds of tokens.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum TokenKind {
-    /// A renewal says by how much.
+    /// A token whose renewals each say by how much to extend it.
     #[default]
     Renewable,
-    /// Each renewal gives it its first lifetime again.
+    /// A token that each renewal gives its first lifetime again.
     Periodic,
-    /// It is never renewed.
+    /// A token that is never renewed.
     Fixed,
-    /// It is never renewed, and has no children.
+    /// A token that is never renewed, and has no children.
     Batch,
 }
 crate::wire_enum!(TokenKind { 1 => Renewable, 2 => Periodic, 3 => Fixed, 4 => Batch });
@@ -518,11 +523,11 @@ crate::wire_enum!(TokenKind { 1 => Renewable, 2 => Periodic, 3 => Fixed, 4 => Ba
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TokenDetails {
-    /// The networks from which it may be used, in CIDR notation; empty for all. Its children inherit them.
+    /// The networks from which the token may be used, in CIDR notation; empty for all. Its children inherit them.
     pub networks: BTreeSet<String>,
-    /// How it is renewed.
+    /// How the token is renewed.
     pub kind: TokenKind,
-    /// Whether it has no parent token. A child of the owner's own token has one, though the cluster does not know it.
+    /// Whether the token has no parent. A child of the owner's own token has one, though the cluster does not know it.
     pub is_orphan: bool,
     /// Vault's `display_name`.
     pub display_name: String,
@@ -534,17 +539,17 @@ crate::wire_struct!(TokenDetails { networks, kind, is_orphan, display_name, meta
 /// What a login established about a subject. The children of its token inherit it, whatever metadata they ask for.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Entity {
-    /// The name of its alias at the auth mount, which templates take.
+    /// The name of the subject's alias at the auth mount, which policy templates use.
     pub name: String,
-    /// The metadata of that alias.
+    /// The metadata of the subject's alias.
     pub metadata: BTreeMap<String, String>,
-    /// The ids of its external groups, each with the name that its alias had at the login.
+    /// The ids of the subject's external groups, each with the name that the group's alias had at the login.
     pub groups: BTreeMap<Name, String>,
 }
 crate::wire_struct!(Entity { name, metadata, groups });
 
 impl Entity {
-    /// Checks its size.
+    /// Checks the encoded size of the entity.
     ///
     /// # Errors
     /// `too_large`.
@@ -567,19 +572,20 @@ pub struct Delegate {
     pub(crate) key: PublicKey,
     /// The entry since which the owner has had its role and that identity.
     pub(crate) owner_index: u64,
-    /// `None` for a token that was created.
+    /// The role under which the session logged in; `None` for a token that was created without a login.
     pub login: Option<LoggedIn>,
     /// Who logged in, or else the display name of the first token.
     pub subject: String,
-    /// The names of its policies. They never change, though their texts may.
+    /// The names of the session's policies. The names never change, though the policies' texts may.
     pub policies: BTreeSet<Name>,
-    /// The rest of what it was opened with.
+    /// The other settings that the session was opened with.
     pub details: TokenDetails,
 }
 crate::wire_struct!(Delegate { owner, key, owner_index, login, subject, policies, details });
 
 impl Delegate {
-    /// Its label as a name. A long one loses its middle: the owner and the end of the subject tell most.
+    /// The session's label as a [`Name`]. A long label loses its middle, since the owner and the end of the subject say
+    /// the most.
     pub(crate) fn name(&self) -> Name {
         let whole = format!("login/{}", self.label().replacen(':', "/", 1));
         if whole.chars().count() <= limits::NAME_BYTES {
@@ -590,7 +596,8 @@ impl Delegate {
         Name::sanitised(&start.chars().chain(self.subject.chars().skip(excess)).collect::<String>())
     }
 
-    /// `OWNER/MOUNT/ROLE:SUBJECT`, or `OWNER/token:SUBJECT`. No client and no login role's subject is called so.
+    /// The session's label: `OWNER/MOUNT/ROLE:SUBJECT`, or `OWNER/token:SUBJECT`. No client and no login role's subject
+    /// can have such a name.
     #[must_use]
     pub fn label(&self) -> String {
         match &self.login {

@@ -4,7 +4,7 @@ use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::Name;
 use crate::base::limits;
 
-/// What the name of a companion adds to that of its key.
+/// The suffix that a companion's name adds to the name of its key.
 pub const COMPANION_SUFFIX: &str = "/hmac";
 
 /// The reason of the revocation that `symbolon-agent` schedules when it deletes a key below state version 3.

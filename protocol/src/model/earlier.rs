@@ -10,9 +10,9 @@ use crate::base::id::KeyVersion;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct EarlierSigning {
-    /// The time from the rotation, in milliseconds.
+    /// How long a version keeps signing after its rotation, in milliseconds.
     pub duration_ms: u64,
-    /// Whether it signs nothing but X.509 revocation lists.
+    /// Whether an earlier version signs nothing but X.509 revocation lists.
     pub only_crls: bool,
 }
 crate::wire_struct!(EarlierSigning { duration_ms, only_crls });
@@ -21,13 +21,13 @@ impl EarlierSigning {
     /// The longest duration, 50 years.
     pub const MAX_DURATION_MS: u64 = 18_263 * DAY_MS;
 
-    /// Earlier versions sign whatever the key does.
+    /// A rule under which earlier versions sign whatever the key does.
     #[must_use]
     pub const fn anything(duration_ms: u64) -> Self {
         Self { duration_ms, only_crls: false }
     }
 
-    /// Earlier versions sign only revocation lists.
+    /// A rule under which earlier versions sign only revocation lists.
     #[must_use]
     pub const fn crls(duration_ms: u64) -> Self {
         Self { duration_ms, only_crls: true }
@@ -50,7 +50,7 @@ impl EarlierSigning {
 pub struct EarlierVersions {
     /// The rule, if the key has one.
     pub rule: Option<EarlierSigning>,
-    /// When each was rotated, in milliseconds since 1970.
+    /// When each covered version was rotated, in milliseconds since 1970.
     pub rotated_ms: BTreeMap<KeyVersion, u64>,
 }
 crate::wire_struct!(EarlierVersions { rule, rotated_ms });

@@ -75,9 +75,9 @@ pub(crate) fn missing(electorates: &[Electorate], confirmed: impl Fn(NodeId) -> 
 pub enum Enforced {
     /// The withdrawal is committed, but holds only on nodes that have applied it.
     No,
-    /// It holds everywhere, provided that no voter is Byzantine.
+    /// The withdrawal holds everywhere, provided that no voter is Byzantine.
     Crash,
-    /// It holds everywhere, even if one voter is Byzantine.
+    /// The withdrawal holds everywhere, even if one voter is Byzantine.
     Byzantine,
 }
 crate::wire_enum!(Enforced { 1 => No, 2 => Crash, 3 => Byzantine });

@@ -37,7 +37,7 @@ macro_rules! kinds {
         pub const KINDS: &[Kind] = &[$(Kind::$variant),*];
 
         impl Kind {
-            /// Its stable name.
+            /// The kind's stable name, such as `key.created`.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$variant => $name,)* }
@@ -152,7 +152,7 @@ impl Kind {
         self.ends() && !matches!(self, Self::MemberQuarantined)
     }
 
-    /// Whether its name matches a pattern: an exact name, or a prefix followed by `*`.
+    /// Whether the kind's name matches a pattern: an exact name, or a prefix followed by `*`.
     #[must_use]
     pub fn is_like(self, pattern: &str) -> bool {
         match pattern.strip_suffix('*') {

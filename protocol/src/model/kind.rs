@@ -23,7 +23,7 @@ impl KeyKind {
     /// An Ed25519 signing key: the only kind of state version 1.
     pub const ED25519: Self = Self::Sign(KeySuite::Ed25519);
 
-    /// Its purpose.
+    /// The purpose of keys of this kind.
     #[must_use]
     pub const fn purpose(self) -> KeyPurpose {
         match self {
@@ -34,7 +34,7 @@ impl KeyKind {
         }
     }
 
-    /// Its suite. Keys that do not sign are shared like Ed25519 keys, and report that suite.
+    /// The suite of keys of this kind. Keys that do not sign are shared like Ed25519 keys, and report that suite.
     #[must_use]
     pub const fn suite(self) -> KeySuite {
         match self {

@@ -53,31 +53,31 @@ pub const STATES: [KeyState; 9] = [
 /// A transition of a key version, or an operation on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Event {
-    /// Its generation succeeded.
+    /// The version's generation succeeded.
     Generated,
-    /// Its generation failed permanently.
+    /// The version's generation failed permanently.
     GenerationFailed,
     /// A newer version became active.
     Superseded,
-    /// Suspend.
+    /// Suspend the version.
     Suspend,
-    /// Resume.
+    /// Resume the suspended version.
     Resume,
-    /// Its expiry date passed.
+    /// The version's expiry date passed.
     Expire,
-    /// Revoke.
+    /// Revoke the version.
     Revoke,
-    /// Destroy.
+    /// Begin the destruction of the version.
     Destroy,
     /// Cancel the destruction, and restore the previous state.
     CancelDestroy,
     /// Enough shares are erased.
     Erased,
-    /// Sign with it.
+    /// Sign with the version.
     Sign,
-    /// Verify a signature made with it.
+    /// Verify a signature made with the version.
     Verify,
-    /// Refresh or reshare it.
+    /// Refresh or reshare the version.
     Redistribute,
 }
 

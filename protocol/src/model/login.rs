@@ -10,16 +10,16 @@ use crate::base::limits;
 
 /// The group of all sessions that a login has opened.
 pub const SESSIONS_GROUP: &str = "symbolon/sessions";
-/// Followed by the name of a login role, the group of its sessions.
+/// The prefix that, followed by the name of a login role, names the group of that role's sessions.
 pub const LOGIN_GROUP_PREFIX: &str = "symbolon/login/";
 
 /// What a signed token must say.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TokenRule {
-    /// Its `iss`, exactly.
+    /// The exact value that the token's `iss` must have.
     pub issuer: String,
-    /// One of its `aud`, exactly.
+    /// The exact value that the token's `aud` must include.
     pub audience: String,
     /// The claim that names the subject: a name, or a JSON pointer.
     pub subject_claim: String,
@@ -64,7 +64,7 @@ pub enum LoginMethod {
 crate::wire_enum!(LoginMethod { 1 => Jwt(rule), 2 => Kubernetes(rule), 3 => AppRole });
 
 impl LoginMethod {
-    /// Its name.
+    /// The method's name: `jwt`, `kubernetes` or `approle`.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {
@@ -74,7 +74,7 @@ impl LoginMethod {
         }
     }
 
-    /// The rule for tokens, if it takes those.
+    /// The rule that tokens must satisfy, if the method takes tokens.
     #[must_use]
     pub const fn token_rule(&self) -> Option<&TokenRule> {
         match self {
@@ -142,20 +142,21 @@ impl NewSession {
     }
 }
 
-/// The identity of a new session, with its owner's signature. Without that, a login could claim the identity of a
+/// The identity of a new session, with a proof of possession. Without the proof, a login could claim the identity of a
 /// removed client, whose records would then show another name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SessionKey {
     /// The public key that signs the session's requests.
     pub public: PublicKey,
-    /// Its signature of itself.
+    /// The proof of possession: the key's signature over itself.
     pub proof: Signature,
 }
 crate::wire_struct!(SessionKey { public, proof });
 
 impl SessionKey {
     const TAG: &str = "symbolon/session-key/v1";
-    /// Whoever logs in does not know the cluster yet.
+    /// The cluster id that proofs are bound to. It is a placeholder, because whoever logs in does not know the cluster
+    /// yet.
     const ANY_CLUSTER: ClusterId = ClusterId::from_bytes([0; 32]);
 
     /// Offers an identity for a session.
@@ -168,7 +169,7 @@ impl SessionKey {
     /// Verifies the proof.
     ///
     /// # Errors
-    /// `invalid_argument` if the identity has not signed it.
+    /// `invalid_argument` if the proof is not the identity's signature.
     pub fn check(&self) -> Result<(), Refusal> {
         if self.public.verifies_tagged(Self::TAG, &Self::ANY_CLUSTER, self.public.as_bytes(), &self.proof) {
             return Ok(());

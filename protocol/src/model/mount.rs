@@ -56,19 +56,19 @@ impl Engine {
         [Self::Kv, Self::Transit].into_iter().find(|engine| engine.default_path() == name)
     }
 
-    /// Whether its mounts are certificate authorities.
+    /// Whether mounts of this engine are certificate authorities.
     #[must_use]
     pub const fn is_authority(self) -> bool {
         matches!(self, Self::Pki | Self::Ssh)
     }
 
-    /// Whether rights in its mounts are granted on the paths of secrets, and not on the names of keys.
+    /// Whether rights in mounts of this engine are granted on the paths of secrets, and not on the names of keys.
     #[must_use]
     pub const fn holds_secrets(self) -> bool {
         matches!(self, Self::Kv | Self::Database)
     }
 
-    /// Its usual path.
+    /// The path at which this engine is usually mounted.
     #[must_use]
     pub const fn default_path(self) -> &'static str {
         match self {
@@ -77,8 +77,8 @@ impl Engine {
         }
     }
 
-    /// What the paths of a mount's secrets, or the names of its keys, start with. The `@` keeps `db` in the mount `prod`
-    /// apart from `prod/db` in the default mount.
+    /// The prefix of the paths of a mount's secrets, or of the names of its keys. The `@` keeps `db` in the mount
+    /// `prod` apart from `prod/db` in the default mount.
     #[must_use]
     pub fn prefix(self, mount: &str) -> String {
         match self.holds_secrets() {
@@ -93,13 +93,13 @@ impl Engine {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Mount {
-    /// Its path, including its tenant.
+    /// The mount's path, including its tenant.
     pub path: Name,
-    /// Its engine.
+    /// The mount's engine.
     pub engine: Engine,
-    /// The rules for its secrets.
+    /// The rules for the mount's secrets.
     pub rules: SecretRules,
-    /// What clients say about it. The cluster acts on none.
+    /// Labels that clients attached to the mount. The cluster acts on none.
     pub labels: BTreeMap<String, String>,
     /// For a certificate authority, the key with which agents sign for its roles.
     pub authority: Option<Name>,
@@ -126,7 +126,7 @@ impl Wire for Mount {
 }
 
 impl Mount {
-    /// Whether a secret lies in it.
+    /// Whether a secret lies in this mount.
     pub(crate) fn holds(&self, secret: &SecretPath) -> bool {
         let prefix = Engine::Kv.prefix(self.path.as_str());
         secret.as_str().starts_with(&prefix) && secret.as_str().starts_with('@') != prefix.is_empty()
@@ -138,13 +138,13 @@ impl Mount {
         Self { path, engine, rules: SecretRules::default(), labels: BTreeMap::new(), authority: None }
     }
 
-    /// What the names of the catalog entries start with in which a PKI mount keeps its revoked certificates, as labels.
+    /// The name prefix of the catalog entries in which a PKI mount keeps its revoked certificates, as labels.
     #[must_use]
     pub fn revocations_prefix(&self) -> String {
         format!("{}/revoked/", self.path)
     }
 
-    /// What the names of its roles start with. A certificate authority keeps them in the catalog.
+    /// The name prefix of the mount's roles. A certificate authority keeps them in the catalog.
     #[must_use]
     pub fn roles_prefix(&self) -> String {
         format!("{}roles/", self.engine.prefix(self.path.as_str()))

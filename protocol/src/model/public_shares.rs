@@ -29,7 +29,8 @@ pub(crate) struct RsaSharing {
     pub(crate) modulus: Bytes,
     /// Every share has a magnitude below 2 to this power.
     pub(crate) share_bits: u32,
-    /// Commitments to the coefficients of degree 1 to t-1. That of the constant term follows from the modulus.
+    /// Commitments to the coefficients of degree 1 to t-1. The commitment to the constant term follows from the
+    /// modulus.
     pub(crate) commitments: Vec<Bytes>,
 }
 

@@ -32,7 +32,8 @@ impl KeyPurpose {
         !matches!(self, Self::Sign)
     }
 
-    /// Whether its keys can have post-quantum versions. Senders to an `agree` key know only a public key.
+    /// Whether keys with this purpose can have post-quantum versions. An `agree` key cannot, because its senders know
+    /// only a public key.
     #[must_use]
     pub const fn can_be_post_quantum(self) -> bool {
         matches!(self, Self::Encrypt | Self::Derive)

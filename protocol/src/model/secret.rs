@@ -52,7 +52,7 @@ pub struct SecretId {
     pub path: SecretPath,
     /// Distinguishes the secret from deleted ones that had the same path.
     pub generation: u64,
-    /// Counts from 1.
+    /// The version number, counted from 1.
     pub version: u32,
 }
 crate::wire_struct!(SecretId { path, generation, version });
@@ -72,7 +72,7 @@ pub struct SecretRules {
 crate::wire_struct!(SecretRules { max_versions, requires_check_and_set, lifetime_ms });
 
 impl SecretRules {
-    /// The rules of a secret together with those of its mount: the larger number of versions, and the shorter lifetime.
+    /// Combines the rules of a secret with those of its mount: the larger number of versions, and the shorter lifetime.
     #[must_use]
     pub fn with(self, other: Self) -> Self {
         Self {

@@ -6,7 +6,8 @@ use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::Name;
 use crate::base::limits::TENANT_BYTES;
 
-/// A client belongs to a tenant through a group, so that every backup that restores the client also confines it.
+/// The prefix of a tenant's group. A client belongs to a tenant through a group, so that every backup that restores the
+/// client also confines it.
 const GROUP_PREFIX: &str = "symbolon/tenant/";
 /// First segments of the agent's paths and names outside all tenants.
 const RESERVED: [&str; 11] =
@@ -38,7 +39,7 @@ impl Tenant {
         Self::new(name.strip_prefix('@').unwrap_or(name).split_once('/')?.0).ok()
     }
 
-    /// Whether a key's name or a secret's path lies inside.
+    /// Whether a key's name or a secret's path lies inside this tenant.
     #[must_use]
     pub fn contains(&self, name: &str) -> bool {
         Self::owning(name).as_ref() == Some(self)
@@ -55,13 +56,13 @@ impl Tenant {
         groups.iter().filter_map(Self::of_group)
     }
 
-    /// The group of its clients and sessions.
+    /// The group of the tenant's clients and sessions.
     #[must_use]
     pub fn group(&self) -> Name {
         Name::sanitised(&format!("{GROUP_PREFIX}{self}"))
     }
 
-    /// Its name.
+    /// The tenant's name.
     #[must_use]
     pub const fn name(&self) -> &Name {
         &self.0

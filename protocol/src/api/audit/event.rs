@@ -24,23 +24,23 @@ const ROTATION: &str = "scheduled rotation";
 /// A description of a log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
-    /// When it was proposed, in milliseconds since 1970. `None` for Raft's internal entries.
+    /// When the entry was proposed, in milliseconds since 1970. `None` for Raft's internal entries.
     pub time_ms: Option<u64>,
-    /// What kind of entry it is, or what a request asks for.
+    /// The kind of entry, or the action that a request asks for.
     pub action: &'static str,
     /// The client, for requests.
     pub client: Option<PublicKey>,
-    /// The request.
+    /// The id of the request, if the entry is one.
     pub request: Option<RequestId>,
     /// The node that the entry comes from.
     pub node: Option<NodeId>,
-    /// The key that it is about.
+    /// The key that the entry is about.
     pub key: Option<KeyId>,
     /// The name of a key or client that the request itself names.
     pub named: Option<Name>,
     /// The request's arguments other than the key, or the result of a scheduled action.
     pub detail: String,
-    /// The error code, if it was refused.
+    /// The error code, if the entry was refused.
     pub refused: Option<ErrorCode>,
     /// Whether the request is waiting for approvals.
     pub waits: bool,
@@ -137,13 +137,13 @@ impl Event {
         }
     }
 
-    /// Whether it is an action that a client had scheduled earlier.
+    /// Whether the entry runs a scheduled action or an automatic rotation.
     #[must_use]
     pub fn is_by_schedule(&self) -> bool {
         [SCHEDULED, ROTATION].contains(&self.action)
     }
 
-    /// Whether a client asked for it.
+    /// Whether the entry is a client's request.
     #[must_use]
     pub fn is_request(&self) -> bool {
         self.client.is_some()
@@ -263,12 +263,12 @@ pub struct Wanted {
 }
 
 impl Wanted {
-    /// Whether an event matches.
+    /// Whether an event matches the filter.
     #[must_use]
     pub fn takes(&self, event: &Event) -> bool {
         self.takes_from_anybody(event) && self.is_of(event.client.as_ref())
     }
-    /// Whether an event matches, apart from its client.
+    /// Whether an event matches the filter, apart from its client.
     #[must_use]
     pub fn takes_from_anybody(&self, event: &Event) -> bool {
         let action = self.filter.action.as_ref();
@@ -282,7 +282,7 @@ impl Wanted {
             && self.takes_end(event.refused.is_some())
             && event.time_ms.map_or(self.is_any_time(), |time_ms| self.is_at(time_ms))
     }
-    /// Whether a client matches.
+    /// Whether a client matches the filter.
     #[must_use]
     pub fn is_of(&self, client: Option<&PublicKey>) -> bool {
         self.filter.client.is_none() || (client.is_some() && self.client.as_ref() == client)
@@ -317,7 +317,7 @@ impl Wanted {
     pub const fn takes_end(&self, refused: bool) -> bool {
         refused || !self.filter.refused
     }
-    /// Whether a key matches.
+    /// Whether a key matches the filter.
     #[must_use]
     pub fn is_about(&self, key: Option<&KeyId>) -> bool {
         self.key.as_ref().is_none_or(|(id, _)| Some(id) == key)

@@ -27,9 +27,9 @@ pub enum KeyKind {
 /// A key under which a note can be verified. In text: `name+hex(id)+base64(kind || public key)`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VerifierKey {
-    /// Its name, which is not empty and contains no whitespace or `+`.
+    /// The key's name, which is not empty and contains no whitespace or `+`.
     pub name: String,
-    /// What it signs.
+    /// Whether the key signs notes or cosigns checkpoints.
     pub kind: KeyKind,
     /// The key.
     pub key: PublicKey,
@@ -52,7 +52,7 @@ impl VerifierKey {
     pub fn of_member(cluster: &ClusterId, member: &str, key: PublicKey) -> Self {
         Self { name: format!("{}/{member}", origin(cluster)), kind: KeyKind::Cosigner, key }
     }
-    /// The first four bytes of `SHA-256(name || "\n" || kind || public key)`.
+    /// The key id: the first four bytes of `SHA-256(name || "\n" || kind || public key)`.
     #[must_use]
     pub fn id(&self) -> [u8; 4] {
         let hash = Sha256::new().chain_update(&self.name).chain_update(b"\n").chain_update(self.material()).finalize();
@@ -197,7 +197,7 @@ pub struct Checkpoint {
     pub origin: String,
     /// The number of leaves.
     pub size: u64,
-    /// Its root.
+    /// The root of the tree with `size` leaves.
     pub root: Digest,
 }
 
@@ -205,7 +205,7 @@ impl_fmt!(Display for Checkpoint, |this| "{}\n{}\n{}\n", this.origin, this.size,
 
 impl FromStr for Checkpoint {
     type Err = WireError;
-    /// Exactly what `Display` writes; checkpoints of this log have no further lines.
+    /// Parses exactly what `Display` writes; checkpoints of this log have no further lines.
     fn from_str(text: &str) -> Result<Self, WireError> {
         let wrong = WireError::Invalid("a checkpoint");
         let mut lines = text.split('\n');

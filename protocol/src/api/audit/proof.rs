@@ -40,9 +40,9 @@ impl Shown {
 pub struct Proven {
     /// Index of the leaf.
     pub index: u64,
-    /// Its record or hash.
+    /// The leaf's record, or only its hash.
     pub shown: Shown,
-    /// Its path in the tree of some checkpoint, from the leaf up.
+    /// The leaf's inclusion path in the tree of some checkpoint, from the leaf up.
     pub path: Vec<Digest>,
 }
 crate::wire_struct!(Proven { index, shown, path });
@@ -64,18 +64,18 @@ impl Proven {
 pub struct InclusionFile {
     /// The leaf.
     pub proven: Proven,
-    /// The checkpoint that it is proved against.
+    /// The checkpoint that the leaf is proved against.
     pub checkpoint: Note,
 }
 
 /// A checkpoint, with the proof that it is consistent with an older one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsistencyFile {
-    /// Size of the older one.
+    /// The size of the older checkpoint.
     pub old: u64,
-    /// The proof.
+    /// The consistency proof.
     pub path: Vec<Digest>,
-    /// The newer one.
+    /// The newer checkpoint.
     pub checkpoint: Note,
 }
 

@@ -17,7 +17,7 @@ pub struct LogLine {
     pub record: Record,
     /// Name of the client that asked, unless it was removed below state version 5.
     pub client: Option<Name>,
-    /// Name of the key that it is about.
+    /// Name of the key that the record is about.
     pub key: Option<Name>,
 }
 crate::wire_struct!(LogLine { record, client, key });
@@ -25,7 +25,7 @@ crate::wire_struct!(LogLine { record, client, key });
 /// A page of history records, without proofs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogPage {
-    /// In the order of the page.
+    /// The records, in the order that the query asked for.
     pub lines: Vec<LogLine>,
     /// Where the next page starts; `None` if nothing follows yet.
     pub next: Option<u64>,
@@ -37,9 +37,9 @@ crate::wire_struct!(LogPage { lines, next, size });
 /// A record of a usage log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UsageLine {
-    /// Its sequence number.
+    /// The record's sequence number.
     pub sequence: u64,
-    /// Its content.
+    /// The record's content.
     pub view: ExplainView,
     /// Name of the key.
     pub key: Option<Name>,
@@ -49,7 +49,7 @@ crate::wire_struct!(UsageLine { sequence, view, key });
 /// A page of a node's usage log, without proofs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UsagePage {
-    /// In the order of the page.
+    /// The records, in the order that the query asked for.
     pub lines: Vec<UsageLine>,
     /// Where the next page starts; `None` if nothing follows yet.
     pub next: Option<u64>,
@@ -81,7 +81,7 @@ crate::wire_struct!(ProofAnswer { proven, signed });
 /// Consecutive leaves.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExportPage {
-    /// Each with its path.
+    /// The leaves, each with its inclusion path.
     pub leaves: Vec<Proven>,
     /// The client name and key name for each leaf.
     pub names: Vec<(Option<Name>, Option<Name>)>,
@@ -103,17 +103,17 @@ crate::wire_struct!(CheckpointAnswer { signed, path });
 pub struct PlaceAnswer {
     /// The node.
     pub node: NodeId,
-    /// The number of leaves in its tree.
+    /// The number of leaves in the node's tree.
     pub size: u64,
-    /// Its root at the requested size; `None` if its tree is smaller.
+    /// The node's root at the requested size; `None` if its tree is smaller.
     pub root: Option<Digest>,
-    /// The last checkpoint that it accepted, with cosignatures.
+    /// The last checkpoint that the node accepted, with cosignatures.
     pub checkpoint: Option<String>,
-    /// Number of the last record in its usage log.
+    /// Number of the last record in the node's usage log.
     pub usage: u64,
-    /// The anchors of all nodes in its tables.
+    /// The anchors of all nodes, as this node's tables have them.
     pub anchors: Vec<(NodeId, AnchorRecord)>,
-    /// The half-open index ranges of records that it lacks, because no peer has them or none was asked yet.
+    /// The half-open index ranges of records that the node lacks, because no peer has them or none was asked yet.
     pub gaps: Vec<(u64, u64)>,
     /// Records below this index were removed because of their age.
     pub kept_from: u64,
@@ -125,9 +125,9 @@ crate::wire_struct!(PlaceAnswer { node, size, root, checkpoint, usage, anchors, 
 pub struct Finding {
     /// The kind of record: a stable name for scripts.
     pub kind: String,
-    /// Which one.
+    /// Identifies the record among those of its kind.
     pub record: String,
-    /// What is wrong with it.
+    /// What is wrong with the record.
     pub what: String,
 }
 crate::wire_struct!(Finding { kind, record, what });
@@ -143,7 +143,7 @@ impl Finding {
 /// The result of checking one part of a node's store.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Examined {
-    /// What is wrong.
+    /// The damaged or inconsistent records in this part.
     pub findings: Vec<Finding>,
     /// How many records were read.
     pub read: u64,
@@ -165,9 +165,9 @@ crate::wire_struct!(EventAnswer { signature, certificate });
 /// The revocation list.
 #[derive(Debug, Clone)]
 pub struct RevocationsAnswer {
-    /// Its head, signed by the log key.
+    /// The head of the list, signed by the log key.
     pub signed: Signed,
-    /// Its lines.
+    /// The text of the list, one line per revocation.
     pub lines: String,
 }
 crate::wire_struct!(RevocationsAnswer { signed, lines });

@@ -30,9 +30,9 @@ impl Manifest {
 /// A manifest with the signatures of voters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SignedManifest {
-    /// What they signed.
+    /// The manifest that the voters signed.
     pub manifest: Manifest,
-    /// By voter.
+    /// The signature of each voter that signed.
     pub signatures: BTreeMap<NodeId, Signature>,
 }
 crate::wire_struct!(SignedManifest { manifest, signatures });
@@ -46,7 +46,7 @@ impl SignedManifest {
         self.verify_digest(followed, &snapshot.digest())
     }
 
-    /// Like [`Self::verify`], given the digest of the state in either format.
+    /// Checks that a majority of the cluster's voters signed for the state with this digest, in either format.
     pub(super) fn verify_digest(&self, followed: &Followed, state: &Digest) -> Result<(), Refusal> {
         let Self { manifest, signatures } = self;
         check_voters(followed, &manifest.origin, manifest.membership, signatures, |key, signature| {
@@ -78,9 +78,9 @@ pub(super) fn check_voters(
 /// One key version in a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Part {
-    /// The epoch that was dealt.
+    /// The certificate of the epoch that was dealt.
     pub certificate: KeyCertificate,
-    /// By holder. In a backup file, they are exactly as many as its threshold.
+    /// Each holder's dealing. A backup file has exactly as many as the version's threshold.
     pub dealings: BTreeMap<NodeId, Dealing>,
 }
 crate::wire_struct!(Part { certificate, dealings });
@@ -96,7 +96,7 @@ impl Part {
         Resharing { base: self.certificate.core.clone(), dealings: self.dealings.clone() }
     }
 
-    /// Whether it is an RSA version whose dealings are sound, but cannot be combined (`docs/spec/rsa.md`).
+    /// Whether the part is an RSA version whose dealings are sound, but cannot be combined (`docs/spec/rsa.md`).
     #[must_use]
     pub fn is_spoiled(&self, custody: &Custody) -> bool {
         self.resharing().is_spoiled(custody.numbered().map(|(number, ..)| number))
@@ -116,7 +116,7 @@ pub struct Archive {
     pub signed: SignedManifest,
     /// Keys, clients and rules.
     pub snapshot: Snapshot,
-    /// Ascending by key id and version.
+    /// The key versions, in ascending order of key id and version.
     pub parts: Vec<Part>,
 }
 crate::wire_struct!(Archive { lineage, signed, snapshot, parts });
@@ -130,7 +130,8 @@ impl Archive {
         self.verify_as(&self.snapshot.digest(), progress)
     }
 
-    /// `state` is the digest of the snapshot, or of the state that it was taken from.
+    /// Checks everything that needs no private key. `state` is the digest of the snapshot, or of the state that it was
+    /// taken from.
     pub(super) fn verify_as(&self, state: &Digest, progress: &mut dyn FnMut()) -> Result<VerifiedArchive<'_>, Refusal> {
         let followed = self.lineage.follow()?;
         let manifest = &self.signed.manifest;
@@ -181,13 +182,13 @@ impl<'a> VerifiedArchive<'a> {
         self.archive
     }
 
-    /// Its custodians.
+    /// The backup's custodians.
     #[must_use]
     pub const fn custody(&self) -> &'a Custody {
         self.custody
     }
 
-    /// The name of a node of its cluster.
+    /// The name of a node of the cluster that made the backup.
     #[must_use]
     pub fn node_name(&self, node: NodeId) -> String {
         self.followed.member(node).map_or_else(|| format!("node {node}"), |member| member.name.to_string())

@@ -13,14 +13,14 @@ use crate::base::wire::{Reader, Wire, WireError, Writer};
 use crate::state::backup::increment::Increment;
 use crate::state::backup::snapshot::{Lineage, Snapshot};
 
-/// Begins the second format. The first begins with the length of the cluster's name.
+/// The first byte of the second format. The first format begins with the length of the cluster's name.
 const MARKER: u8 = 0xff;
 
 /// A backup file. The second format has the same full snapshot as the folder of a backup service, and the first only a
 /// [`Snapshot`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupFile {
-    /// In the second format, its snapshot is taken from `state`.
+    /// The contents. In the second format, the archive's snapshot is derived from `state`.
     archive: Archive,
     state: Option<Increment>,
 }
@@ -40,7 +40,7 @@ impl BackupFile {
         Ok(Self { archive: Archive { lineage, signed, snapshot, parts }, state: Some(state) })
     }
 
-    /// Whether it has the second format, and so every rule and lease of its cluster.
+    /// Whether the file has the second format, and so every rule and lease of its cluster.
     #[must_use]
     pub const fn is_complete(&self) -> bool {
         self.state.is_some()
@@ -50,7 +50,8 @@ impl BackupFile {
         self.state.as_ref()
     }
 
-    /// Its manifest, dealings, keys, clients and secrets. Verify and store them through this type, not as an [`Archive`].
+    /// The file's manifest, dealings, keys, clients and secrets. Verify and store them through this type, not as an
+    /// [`Archive`].
     #[must_use]
     pub const fn contents(&self) -> &Archive {
         &self.archive
@@ -65,8 +66,8 @@ impl BackupFile {
         self.archive.verify_as(&state, progress)
     }
 
-    /// The bytes of a custodian's handover file, given what [`Self::verify`] has returned. `progress` is called after each
-    /// share.
+    /// The bytes of a custodian's handover file, given what [`Self::verify`] has returned. `progress` is called after
+    /// each share.
     ///
     /// # Errors
     /// As [`VerifiedArchive::shares`].

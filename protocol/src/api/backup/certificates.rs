@@ -35,7 +35,8 @@ impl Lists {
         state.catalog.values().flatten().filter(|entry| self.holds(&entry.name))
     }
 
-    /// Of some later files, oldest first, those with a revocation that neither the restored state nor a newer file has.
+    /// Keeps those of some later files, oldest first, that hold a revocation which neither the restored state nor a
+    /// newer file has.
     pub(super) fn needed_files(&self, restored: &Increment, mut files: Vec<StateFile>) -> Vec<StateFile> {
         let revoked = |state| {
             let serials =

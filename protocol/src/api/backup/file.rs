@@ -32,14 +32,14 @@ const THIRD: &str = "v3";
 
 /// A kind of file.
 pub trait File: Wire {
-    /// Its name in the first line and in errors.
+    /// The kind's name in the first line of a file, and in errors.
     const KIND: &'static str;
-    /// Whether it is Base64 text.
+    /// Whether files of this kind are Base64 text.
     const IS_TEXT: bool;
-    /// The formats that it can be read from.
+    /// The formats that files of this kind can be read from.
     const FORMATS: &'static [&'static str] = &[FIRST];
 
-    /// The format that its first line names.
+    /// The format that the first line of this file names.
     fn format(&self) -> &'static str {
         FIRST
     }
@@ -57,7 +57,7 @@ pub trait File: Wire {
         file
     }
 
-    /// What follows the first line, given at least that much of a file.
+    /// Checks the first line of a file, and returns what follows it. `file` may be only the beginning of the file.
     ///
     /// # Errors
     /// As [`File::from_file`], if it is of another kind or format.

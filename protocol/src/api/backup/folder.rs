@@ -20,14 +20,14 @@ use crate::sharing::vss::Vss;
 use crate::state::backup::increment::Increment;
 use crate::state::backup::snapshot::Lineage;
 
-/// A full snapshot or a part, signed by a majority of the voters.
+/// A full snapshot or an incremental part, signed by a majority of the voters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StateFile {
     /// Proves who the voters were.
     pub lineage: Lineage,
-    /// What they signed.
+    /// The manifest that the voters signed.
     pub manifest: IncrementManifest,
-    /// By voter.
+    /// The signature of each voter that signed.
     pub signatures: BTreeMap<NodeId, Signature>,
     /// The content.
     pub increment: Increment,
@@ -54,9 +54,9 @@ impl StateFile {
 /// The state after a full snapshot and the parts that follow it.
 #[derive(Debug)]
 pub struct Chain {
-    /// That of the last file.
+    /// The genesis and membership links of the last file.
     pub lineage: Lineage,
-    /// That of the last file.
+    /// The point in the history that the last file reaches.
     pub origin: Origin,
     membership: u64,
     /// The state at `origin`.
@@ -99,7 +99,7 @@ impl Chain {
         Ok(())
     }
 
-    /// The custodians in force at its last change of rules.
+    /// The custodians that were in force at the last change of rules in the chain.
     #[must_use]
     pub fn custody(&self) -> Option<&Custody> {
         self.state.rules.as_ref()?.snapshot.custody.as_ref()
@@ -116,7 +116,7 @@ pub fn complete_dealers(core: &CertificateCore) -> usize {
 /// One key version, dealt to the custodians by at least a threshold of its holders.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dealings {
-    /// The session in which it was dealt.
+    /// The session in which the version was dealt.
     pub session: Digest,
     /// The recipients.
     pub custody: Custody,
@@ -126,7 +126,7 @@ pub struct Dealings {
 crate::wire_struct!(Dealings { session, custody, part });
 
 impl Dealings {
-    /// What the cluster records of it.
+    /// The report of these dealings that the cluster records.
     #[must_use]
     pub fn report(&self) -> WrittenDealings {
         WrittenDealings {
@@ -175,11 +175,11 @@ pub struct CustodianKey<'a> {
 /// A custodian's place in a set of custodians.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Seat {
-    /// Its number.
+    /// The custodian's number, which identifies its shares.
     pub number: NodeId,
-    /// Its name.
+    /// The custodian's name.
     pub name: Name,
-    /// Its fingerprint.
+    /// The fingerprint of the custodian's public keys.
     pub fingerprint: Digest,
 }
 
@@ -191,7 +191,7 @@ impl<'a> CustodianKey<'a> {
         Self { identity, sealing: opening.public(), opening }
     }
 
-    /// Its place among some custodians, if it is one of them.
+    /// This custodian's place in `custody`, if it is one of those custodians.
     #[must_use]
     pub fn seat(&self, custody: &Custody) -> Option<Seat> {
         let (number, name, fingerprint) = custody.numbered().find(|(_, name, fingerprint)| {

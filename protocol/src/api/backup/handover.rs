@@ -26,7 +26,7 @@ const HANDOVER: &str = "symbolon/handover/v1";
 pub struct OneTimeKey {
     /// The public half.
     pub key: SealingKey,
-    /// By the node, over the key, the id of the restore and its terms.
+    /// The node's signature over the key, the id of the restore and its terms.
     pub signature: Signature,
 }
 crate::wire_struct!(OneTimeKey { key, signature });
@@ -46,15 +46,16 @@ pub struct Invitation {
     pub genesis: Genesis,
     /// The digest of the request that began the restore.
     pub restore: Digest,
-    /// What is asked for.
+    /// The source cluster, roster and threshold of the restore.
     pub terms: Terms,
-    /// One for each node of the roster.
+    /// The one-time key of each node of the roster.
     pub keys: BTreeMap<NodeId, OneTimeKey>,
 }
 crate::wire_struct!(Invitation { genesis, restore, terms, keys });
 
 impl Invitation {
-    /// Checks that it comes from the cluster with the id that the dealer was told, and asks for the keys of `source`.
+    /// Checks that the invitation comes from the cluster with the id that the dealer was told, and asks for the keys of
+    /// `source`.
     ///
     /// # Errors
     /// `verification_failed` with the cause.
@@ -116,7 +117,7 @@ impl Accepted<'_> {
     /// Deals a share of `base` to the new cluster. `old` is the key's threshold in the cluster that it comes from.
     ///
     /// # Errors
-    /// `verification_failed` if it is not the dealer's share.
+    /// `verification_failed` if the share is not the dealer's share of `base`.
     pub fn deal(
         &self,
         base: CertificateCore,
@@ -178,11 +179,12 @@ impl Accepted<'_> {
 pub struct Source {
     /// Proves who the old nodes were.
     pub lineage: Lineage,
-    /// Where the snapshot was taken.
+    /// The point in the old cluster's history at which the snapshot was taken.
     pub origin: Origin,
     /// Keys, clients and rules.
     pub snapshot: Snapshot,
-    /// The manifest, if the dealer is a custodian. Otherwise it is a node, and vouches for the snapshot alone.
+    /// The backup's manifest, if the dealer is a custodian. Otherwise the dealer is a node, and alone vouches for the
+    /// snapshot.
     pub backup: Option<SignedManifest>,
 }
 crate::wire_struct!(Source { lineage, origin, snapshot, backup });
@@ -190,13 +192,13 @@ crate::wire_struct!(Source { lineage, origin, snapshot, backup });
 /// What a dealer signs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Content {
-    /// The restore that it is for.
+    /// The id of the restore that the handover is for.
     pub restore: Digest,
-    /// Where its shares come from.
+    /// The state that the dealer's shares belong to.
     pub source: Source,
-    /// Its number, as a custodian or as a node.
+    /// The dealer's number, as a custodian or as a node.
     pub dealer: NodeId,
-    /// Each sharing in which it has a share, with the dealing of that share.
+    /// Each sharing in which the dealer has a share, with the dealing of that share.
     pub dealings: Vec<(CertificateCore, Dealing)>,
 }
 crate::wire_struct!(Content { restore, source, dealer, dealings });
@@ -212,13 +214,14 @@ impl Content {
 pub struct Handover {
     /// The dealings.
     pub content: Content,
-    /// By the custodian or node.
+    /// The dealer's signature over the digest of `content`.
     pub signature: Signature,
 }
 crate::wire_struct!(Handover { content, signature });
 
 impl Handover {
-    /// Checks that it is for this restore, and signed by a custodian or node of `source`. Returns the dealer's name.
+    /// Checks that the handover is for this restore, and signed by a custodian or node of `source`. Returns the
+    /// dealer's name.
     ///
     /// # Errors
     /// `verification_failed` with the cause.

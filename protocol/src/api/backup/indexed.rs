@@ -33,11 +33,11 @@ const INDEX: &str = "symbolon/handover-index/v1";
 /// One dealer's dealing of its share.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dealt {
-    /// Its number in `base`.
+    /// The dealer's number in `base`.
     pub dealer: NodeId,
-    /// The sharing in which it has a share.
+    /// The sharing in which the dealer has a share.
     pub base: CertificateCore,
-    /// The dealing of that share.
+    /// The dealing of the dealer's share.
     pub dealing: Dealing,
 }
 crate::wire_struct!(Dealt { dealer, base, dealing });
@@ -45,9 +45,9 @@ crate::wire_struct!(Dealt { dealer, base, dealing });
 /// Where a [`Dealt`] is in the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Place {
-    /// The position of its first byte.
+    /// The offset of the dealing's first byte in the file.
     pub offset: u64,
-    /// Its length.
+    /// The length of the encoded dealing, in bytes.
     pub length: u32,
     digest: Digest,
 }
@@ -57,7 +57,7 @@ impl Place {
     /// Decodes the bytes that were read from this place.
     ///
     /// # Errors
-    /// `verification_failed` if the dealer signed for others.
+    /// `verification_failed` if they are not the bytes that the dealer signed for.
     pub fn decode(&self, bytes: &[u8]) -> Result<Dealt, Refusal> {
         let dealt = (digest(bytes) == self.digest).then(|| decode(bytes).ok()).flatten();
         dealt.map_or_else(|| unverified("it is damaged: a dealing does not match its digest"), Ok)
@@ -73,31 +73,31 @@ fn digest(dealt: &[u8]) -> Digest {
 pub enum Dealer {
     /// A custodian, from the folder of a backup service.
     Custodian {
-        /// Its name.
+        /// The custodian's name.
         name: Name,
-        /// Its identity.
+        /// The custodian's identity key.
         identity: PublicKey,
         /// A full snapshot and its parts.
         files: Vec<StateFile>,
         /// What followed those files, if the custodian chose an earlier state.
         later: Option<LaterChanges>,
     },
-    /// A stopped node, which vouches for its state alone.
+    /// A stopped node, which alone vouches for its state.
     Node {
-        /// Its number.
+        /// The node's id.
         node: NodeId,
-        /// Proves its identity.
+        /// The genesis and links that prove the node's identity.
         lineage: Lineage,
-        /// The last entry of its log.
+        /// The last entry of the node's log.
         origin: Origin,
-        /// The Raft term of that entry.
+        /// The Raft term of the node's last entry.
         term: u64,
-        /// Its state after that entry.
+        /// The node's state after its last entry.
         state: Increment,
     },
     /// A custodian, from a backup file of the second format.
     File {
-        /// Its number.
+        /// The custodian's number.
         custodian: NodeId,
         /// Proves who the voters were.
         lineage: Lineage,

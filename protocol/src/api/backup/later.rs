@@ -28,13 +28,14 @@ pub enum Withdrawal {
     Suspended,
     /// The newest version that was withdrawn, and its state.
     Version(KeyVersion, KeyState),
-    /// The minimum version was raised to this one.
+    /// The minimum version was raised to the given version.
     MinVersion(KeyVersion),
 }
 crate::wire_enum!(Withdrawal { 1 => Suspended, 2 => Version(number, state), 3 => MinVersion(number) });
 
 impl Withdrawal {
-    /// The withdrawal of a later version counts too: the restored key would serve with its predecessor.
+    /// How a key was withdrawn between two states, if it was. The withdrawal of a version that `before` lacks counts
+    /// too: the restored key would serve with that version's predecessor.
     fn between(before: &KeyEntry, after: &KeyEntry) -> Option<Self> {
         use KeyState::{Destroyed, Destroying, Revoked, Suspended};
         let before = &before.saved;
@@ -80,9 +81,10 @@ pub struct LaterChanges {
     pub has_other_custodians: bool,
     /// Whether the rules of key classes, tenants, mounts, the subjects of clients or the cluster settings changed.
     pub has_other_settings: bool,
-    /// Whether a later file is damaged or missing, so that these lists may lack something.
+    /// Whether a later file is damaged or missing, so that the lists of changes may be incomplete.
     pub is_incomplete: bool,
-    /// Catalog entries that were changed or removed, such as PKI and SSH roles. Revoked certificates are not among them.
+    /// Catalog entries that were changed or removed, such as PKI and SSH roles. Revoked certificates are not among
+    /// them.
     pub changed_catalog: BTreeSet<Name>,
     /// Secrets that were deleted or disabled, lost a share, or got other rules.
     pub withdrawn_secrets: BTreeSet<SecretPath>,
@@ -132,7 +134,7 @@ impl LaterChanges {
     pub fn add_file(&mut self, restored: &Increment, file: StateFile) {
         let later = &file.increment;
         self.add(restored, later);
-        // What a full snapshot lacks is gone.
+        // An item that a full snapshot lacks has been deleted.
         let is_full = file.manifest.since.is_none();
         let revocations = certificates::Lists::of(restored);
         let listed = if is_full { &restored.catalog } else { &later.catalog };
@@ -212,7 +214,7 @@ impl LaterChanges {
         self.changed_clients = changed.map(|client| client.record.name.clone()).collect();
     }
 
-    /// Adds what another custodian lists.
+    /// Merges in the changes that another custodian lists.
     pub(super) fn merge(mut self, other: Self) -> Self {
         self.extended_keys.extend(other.extended_keys);
         self.withdrawn_keys.extend(other.withdrawn_keys);
@@ -230,10 +232,10 @@ impl LaterChanges {
         self
     }
 
-    /// Checks the limit on names.
+    /// Checks that the lists together stay within the limit on names.
     ///
     /// # Errors
-    /// `verification_failed` above it.
+    /// `verification_failed` if they exceed it.
     pub fn check(&self) -> Result<(), Refusal> {
         let lists = [
             &self.extended_keys,
@@ -302,7 +304,8 @@ impl LaterChanges {
             .collect()
     }
 
-    /// The same as warnings, with the option that keeps each key or client out.
+    /// A warning for each change of access that the state at `index` lacks, with the option that keeps the key or
+    /// client out of the restore.
     #[must_use]
     pub fn undone(&self, index: u64) -> Vec<String> {
         let warning = |step: RestoreStep| match &step {

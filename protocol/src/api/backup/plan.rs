@@ -22,10 +22,11 @@ struct Candidate<'a> {
     offers: BTreeMap<NodeId, Vec<Offer<'a>>>,
 }
 
-/// Higher thresholds come first: too few dealers to reach the real one could invent a sharing with a lower one.
+/// The candidate sharings of one version. Higher thresholds come first: dealers too few to reach the real threshold
+/// could invent a sharing with a lower one.
 type Candidates<'a> = BTreeMap<(Reverse<Threshold>, Digest, usize), Candidate<'a>>;
 
-/// Dealings by key version. Those of different epochs or backups never mix.
+/// The available dealings, by key version. Dealings of different epochs or backups never mix.
 #[derive(Debug)]
 pub struct Dealers<'a> {
     candidates: BTreeMap<VersionId, Candidates<'a>>,
@@ -36,7 +37,7 @@ pub struct Dealers<'a> {
 /// A choice of dealers.
 #[derive(Debug)]
 pub struct Choice {
-    /// Their dealings.
+    /// The dealings of the chosen dealers.
     pub resharing: Resharing,
     /// The position of each dealer's handover.
     pub handovers: BTreeMap<NodeId, usize>,
@@ -45,9 +46,9 @@ pub struct Choice {
 /// Why a version cannot be restored: the sharing that is nearest to its threshold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Shortfall {
-    /// Its dealers.
+    /// How many usable dealers the sharing has.
     pub present: usize,
-    /// Its threshold; 0 if nobody dealt the version.
+    /// The sharing's threshold; 0 if nobody dealt the version.
     pub needed: usize,
 }
 
@@ -87,15 +88,15 @@ impl<'a> Dealers<'a> {
         Self { candidates, excluded: BTreeSet::new() }
     }
 
-    /// Stops using a handover. False if it was excluded already.
+    /// Stops using a handover. Returns false if it was already excluded.
     pub fn exclude(&mut self, position: usize) -> bool {
         self.excluded.insert(position)
     }
 
-    /// Enough dealers of one sharing of a version.
+    /// Chooses a threshold of dealers of one sharing of a version.
     ///
     /// # Errors
-    /// When no sharing has enough.
+    /// A [`Shortfall`] if no sharing has enough dealers.
     pub fn choose(&self, key: &SavedKey, version: KeyVersion) -> Result<Choice, Shortfall> {
         let public_key = key.versions.get(&version).map(|saved| saved.public_key);
         let candidates = self.candidates.get(&(key.record.id, version)).into_iter().flat_map(BTreeMap::values);

@@ -22,7 +22,7 @@ use crate::state::backup::updates::Updater;
 pub enum Provenance {
     /// A backup file.
     File {
-        /// Its id.
+        /// The backup's id.
         backup: Digest,
         /// The versions that too few holders dealt.
         omitted: BTreeSet<VersionId>,
@@ -31,7 +31,7 @@ pub enum Provenance {
     Folder,
     /// The directory of a stopped node.
     Directory {
-        /// The Raft term of its last entry; 0 if the handover does not say.
+        /// The Raft term of the node's last entry; 0 if the handover does not say.
         term: u64,
     },
 }
@@ -45,20 +45,20 @@ impl Provenance {
 /// The state of a lost cluster.
 #[derive(Debug, Clone)]
 pub struct SavedState {
-    /// Where in its history the state was saved.
+    /// The point in the cluster's history at which the state was saved.
     pub origin: Origin,
     /// Keys, clients, rules and secrets.
     pub snapshot: Snapshot,
     /// What a snapshot cannot hold.
     pub supplement: Supplement,
-    /// Where it comes from.
+    /// The kind of backup that the state comes from.
     pub provenance: Provenance,
-    /// What followed it, if its dealer chose an earlier state than the newest.
+    /// The changes that followed this state, if its dealer chose an earlier state than the newest.
     pub later: Option<LaterChanges>,
-    /// Whether the custodians changed after it.
+    /// Whether the custodians changed after this state.
     has_outdated_custodians: bool,
     staged: BTreeMap<KeyId, (KeyVersion, SavedVersion)>,
-    /// What it knows of and does not bring back.
+    /// Notes on what the state mentions but does not bring back.
     losses: Vec<String>,
 }
 
@@ -75,7 +75,7 @@ impl SavedState {
     /// Converts a full snapshot, whether a folder, a file or a directory held it.
     ///
     /// # Errors
-    /// `verification_failed` if it is only a part.
+    /// `verification_failed` if the increment is not a full snapshot.
     pub fn of_increment(origin: Origin, increment: Increment, provenance: Provenance) -> Result<Self, Refusal> {
         let Increment { rules, keys, secrets, secret_metadata, generations, catalog, additions, clients } = increment;
         let Some(RulesEntry { mut snapshot, settings, lost_names, tenancy }) = rules else {
@@ -87,7 +87,7 @@ impl SavedState {
         let RuleAdditions { next_custodians, mut steps, owners, mount_keys } = added_rules.unwrap_or_default();
         steps.retain(|step| !matches!(step, RestoreStep::CustodyChange(_)));
         for step in &mut steps {
-            // That number is of the cluster before the saved one.
+            // The action's number belongs to the cluster from which the saved one was itself restored.
             if let RestoreStep::Schedule(lost) = step {
                 lost.number = None;
             }
@@ -159,7 +159,7 @@ impl SavedState {
         Updater::new(&mut self.snapshot).with_supplement(&mut self.supplement)
     }
 
-    /// For a strict restore: no backup goes to custodians who were replaced later.
+    /// Drops the custodians if they were replaced after this state, so that a strict restore sends no backup to them.
     pub fn drop_outdated_custodians(&mut self) {
         if self.has_outdated_custodians {
             self.updater().forget_custodians();
@@ -175,7 +175,7 @@ impl SavedState {
         self.supplement.additions.steps.extend(later.steps(index));
         self.has_outdated_custodians = later.has_other_custodians;
         if later.has_other_custodians {
-            // It may have been cancelled.
+            // The pending change may have been cancelled since.
             self.supplement.additions.next_custodians = None;
         }
         let lists = Lists::of_mounts(self.supplement.tenancy.mounts.values());
@@ -206,7 +206,8 @@ impl SavedState {
         }
     }
 
-    /// A staged version that was dealt may have been promoted since, and counts as that. Any other has served nothing.
+    /// Promotes each staged version that was dealt, since the old cluster may have promoted it too. A staged version
+    /// that nobody dealt has served nothing.
     pub(super) fn promote_staged(&mut self, dealt: &BTreeSet<VersionId>) {
         for key in &mut self.snapshot.keys {
             let id = key.record.id;

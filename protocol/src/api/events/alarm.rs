@@ -12,13 +12,14 @@ use crate::model::event_kind::Kind;
 /// A condition that currently holds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Alarm {
-    /// The kind of event that reports it.
+    /// The kind of event that reports the alarm.
     pub kind: Kind,
-    /// Its subject, such as a member; empty if the kind has only one alarm. It must not change while the alarm lasts.
+    /// The alarm's subject, such as a member; empty if the kind has only one alarm. It must not change while the alarm
+    /// lasts.
     pub about: String,
-    /// The keys that it concerns.
+    /// The keys that the alarm concerns.
     pub keys: BTreeSet<Name>,
-    /// Its magnitude. An increase is reported again.
+    /// The alarm's magnitude. An increase is reported again.
     pub weight: u64,
     /// A description, without the names of the keys.
     pub says: String,
@@ -45,7 +46,7 @@ struct AlarmState {
     says: String,
     keys: BTreeSet<Name>,
     weight: u64,
-    /// When it was last reported, if ever.
+    /// When the alarm was last reported, if ever.
     reported_ms: Option<u64>,
     /// Since when a report has been pending.
     since_ms: Option<u64>,

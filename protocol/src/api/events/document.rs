@@ -15,13 +15,13 @@ use crate::base::id::{ClusterId, Name};
 pub struct Teller<'a> {
     /// The cluster.
     pub cluster: ClusterId,
-    /// Its name.
+    /// The cluster's name.
     pub name: &'a str,
     /// The node's name. History events omit it, so that every node produces the same document.
     pub node: Option<String>,
 }
 
-/// The object. Fields may be added, never renamed or removed.
+/// The JSON object for an event. Fields may be added, never renamed or removed.
 #[derive(Debug, Serialize)]
 pub struct Document<'a> {
     #[serde(rename = "type")]
@@ -36,7 +36,7 @@ pub struct Document<'a> {
     /// A human-readable line. Chat services display a `text` field as it is.
     text: String,
     keys: Vec<&'a str>,
-    /// This and `over` are set only for findings.
+    /// The name of the alarm. Like `over`, it is set only for findings.
     alarm: Option<&'a str>,
     over: Option<bool>,
     details: BTreeMap<&'a str, Value<'a>>,
@@ -78,7 +78,7 @@ impl<'a> Document<'a> {
         }
     }
 
-    /// Serialises it as one line of JSON.
+    /// Serialises the document as one line of JSON.
     #[must_use]
     pub fn to_json(&self) -> String {
         // Texts, numbers and lists: serialisation cannot fail.

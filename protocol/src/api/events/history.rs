@@ -26,7 +26,7 @@ use crate::state::records::{self, Appointment, KeyRecord, VersionRecord};
 struct AppliedRequest {
     /// The request as it was logged.
     body: RequestBody<Command>,
-    /// The request that took effect: the same one, or the proposal that it approved.
+    /// The request that took effect: `body` itself, or the proposal that `body` approved.
     done: RequestBody<Command>,
 }
 

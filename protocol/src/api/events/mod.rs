@@ -25,17 +25,17 @@ pub use crate::model::event_kind::{KINDS, Kind, Severity};
 /// A notification of a log entry or of an alarm.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
-    /// Its position in the order of events.
+    /// The event's position in the order of events.
     pub place: Place,
-    /// When it happened, or was found, milliseconds since 1970.
+    /// When the event happened, or was found, milliseconds since 1970.
     pub time_ms: u64,
     /// What kind of thing happened.
     pub kind: Kind,
-    /// Whether it reports the end of an alarm. Only for findings.
+    /// Whether the event reports the end of an alarm. Only for findings.
     pub over: bool,
     /// The name of the alarm, shared by all findings about it. Empty for history events.
     pub alarm: String,
-    /// The keys that it is about.
+    /// The keys that the event is about.
     pub keys: Vec<Name>,
     /// What happened, in words, without the names of the keys.
     pub says: String,
@@ -70,7 +70,7 @@ impl Event {
         }
     }
 
-    /// How urgent it is.
+    /// How urgent the event is. The end of an alarm is always [`Severity::Info`].
     #[must_use]
     pub const fn severity(&self) -> Severity {
         if self.over { Severity::Info } else { self.kind.severity() }

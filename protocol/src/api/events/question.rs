@@ -31,11 +31,11 @@ impl Filter {
 /// Events, the oldest first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EventPage {
-    /// In their order.
+    /// The events, oldest first.
     pub events: Vec<Event>,
     /// Where the next page starts.
     pub next: Place,
-    /// Whether there may be more already.
+    /// Whether more events may already follow this page.
     pub more: bool,
 }
 crate::wire_struct!(EventPage { events, next, more });
@@ -44,9 +44,9 @@ crate::wire_struct!(EventPage { events, next, more });
 pub struct Reader<'a> {
     viewer: Viewer<'a>,
     sees_all: bool,
-    /// Whether it may see member and cluster events, as clients that maintain the nodes may.
+    /// Whether the client may see member and cluster events, as clients that maintain the nodes may.
     sees_nodes: bool,
-    /// Changes that it asked for, or may approve.
+    /// The proposals that the client made, or may approve.
     proposals: BTreeSet<Digest>,
 }
 

@@ -70,7 +70,7 @@ impl Message<'_> {
         Some(mac.chain_update(self.content()))
     }
 
-    /// Its signatures under shared secrets, in header format.
+    /// The message's signatures under shared secrets, in header format.
     #[must_use]
     pub fn signatures(&self, secrets: &[Secret]) -> Vec<String> {
         let macs = secrets.iter().filter_map(|secret| self.authenticated(secret));

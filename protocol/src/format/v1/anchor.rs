@@ -11,7 +11,7 @@ pub struct Anchor {
     pub node: NodeId,
     /// Number of the record.
     pub sequence: u64,
-    /// Its hash.
+    /// The hash of the record.
     pub digest: Digest,
     /// The node's signature over the fields above.
     pub signature: Signature,
@@ -25,7 +25,7 @@ impl Anchor {
         let signature = identity.sign(Domain::Anchor, cluster, &payload(node, sequence, &digest));
         Self { node, sequence, digest, signature }
     }
-    /// Whether the node with this identity signed it.
+    /// Whether the node with this identity signed the anchor.
     #[must_use]
     pub fn verifies(&self, key: &PublicKey, cluster: &ClusterId) -> bool {
         key.verifies(Domain::Anchor, cluster, &payload(self.node, self.sequence, &self.digest), &self.signature)

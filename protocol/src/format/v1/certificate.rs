@@ -29,7 +29,7 @@ pub struct CertificateCore {
     pub cluster: ClusterId,
     /// The key.
     pub key: KeyId,
-    /// Its name.
+    /// The key's name.
     pub name: Name,
     /// The version.
     pub version: KeyVersion,
@@ -90,7 +90,7 @@ impl CertificateCore {
             VerifyingKey::from_parts(suite, public.public_key.as_ref(), &public.holder_keys)
         }, Rsa => self.rsa_sharing().ok()?.verifying_key().ok())
     }
-    /// Decodes its public key and verifying shares; none if words are missing or malformed.
+    /// Decodes the public key and verifying shares; `None` if words are missing or malformed.
     pub(crate) fn public_shares<G: Group>(&self) -> Option<PublicShares<G>> {
         PublicShares::from_words(&self.roster, self.public_key, &self.verifying_shares)
     }
@@ -98,7 +98,7 @@ impl CertificateCore {
     pub(crate) fn share_in<G: Group>(&self, node: NodeId) -> Option<G::Encoding> {
         self.public_shares::<G>()?.of(node)
     }
-    /// Whether it has exactly the words that its suite and roster call for.
+    /// Whether `verifying_shares` has exactly the words that the suite and roster call for.
     pub(crate) fn has_all_words(&self) -> bool {
         let suite = self.key.suite();
         let holder_keys = in_group!(suite,
@@ -197,9 +197,9 @@ crate::wire_struct!(KeyCertificate { core, ready, activated, activation, heads }
 /// Why a certificate is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CertificateError {
-    /// It was made for another cluster or under another membership.
+    /// The certificate was made for another cluster or under another membership.
     Foreign,
-    /// It names a version of the membership that is not known here.
+    /// The certificate names a membership version that the verifier does not know.
     Membership(u64),
     /// Roster, holders, threshold and verifying shares do not fit together.
     Shape,
@@ -235,8 +235,8 @@ impl std::fmt::Display for CertificateError {
 impl std::error::Error for CertificateError {}
 
 impl KeyCertificate {
-    /// Whether it has enough ACTIVATED votes and head signatures. [`KeyCertificate::verify`] checks that they are
-    /// valid.
+    /// Whether the certificate has enough ACTIVATED votes and head signatures. [`KeyCertificate::verify`] checks that
+    /// they are valid.
     #[must_use]
     pub fn is_complete(&self, voters: usize) -> bool {
         self.activated.len() >= self.core.threshold.get() && self.heads.len() > voters / 2

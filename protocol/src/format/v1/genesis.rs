@@ -21,15 +21,15 @@ crate::wire_enum!(MemberRole { 1 => Voter, 2 => Learner });
 /// A member of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Its name, unique in the cluster.
+    /// The member's name, unique in the cluster.
     pub name: Name,
-    /// Its identity key.
+    /// The member's identity key.
     pub key: PublicKey,
-    /// Where peers reach it, `host:port`.
+    /// Where peers reach the member, `host:port`.
     pub peer_address: String,
-    /// Where clients reach it, `host:port`.
+    /// Where clients reach the member, `host:port`.
     pub client_address: String,
-    /// Its failure domain, such as a rack or site. Rosters are spread across zones.
+    /// The member's failure domain, such as a rack or site. Rosters are spread across zones.
     pub zone: String,
     /// Voter or learner.
     pub role: MemberRole,
@@ -42,7 +42,7 @@ crate::wire_struct!(Member { name, key, peer_address, client_address, zone, role
 pub struct Enrolment {
     /// The proposed member record. Whoever writes the genesis file or adds the node decides the role.
     pub member: Member,
-    /// The id of its store, which is empty.
+    /// The id of the node's store, which is empty.
     pub store: StoreId,
     /// The node's own signature over [`Enrolment::payload`].
     pub signature: Signature,
@@ -98,7 +98,7 @@ pub struct Genesis {
     pub members: BTreeMap<NodeId, Member>,
     /// First administrators, by name.
     pub administrators: BTreeMap<Name, PublicKey>,
-    /// Entries between two checkpoints.
+    /// The Raft snapshot interval: the number of log entries between two snapshots.
     pub checkpoint_entries: u64,
     /// Random bytes, so that two clusters with the same members have different ids.
     pub salt: [u8; 16],
@@ -205,7 +205,7 @@ pub fn valid_address(address: &str) -> bool {
 pub struct NewStore {
     /// The voter.
     pub node: NodeId,
-    /// Its store.
+    /// The id of the voter's store.
     pub store: StoreId,
     /// The voter's signature over [`NewStore::payload_for`].
     pub signature: Signature,

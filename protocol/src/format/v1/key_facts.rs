@@ -14,16 +14,16 @@ use crate::model::suite::KeySuite;
 
 /// [`KeyFacts`] is released and gains no field, so it holds a later suite under this name, which no tag can have.
 const SUITE_TAG: &str = "";
-/// Likewise, an imported key has this tag, whose name is too long for a real one.
+/// The tag that marks an imported key in [`KeyFacts`]. Its name is too long for a real tag.
 const IMPORTED_TAG: &str = "symbolon: this key was imported, so its first version was once whole";
 const _: () = assert!(IMPORTED_TAG.len() > crate::base::limits::TAG_BYTES);
 
 /// The attributes of a key that policies can test.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyFacts {
-    /// Its name.
+    /// The key's name.
     pub name: Name,
-    /// Whether it is the log key. [`KeyFacts::purpose_name`] gives the real purpose.
+    /// Whether the key is the log key. [`KeyFacts::purpose_name`] gives the real purpose.
     pub purpose: Purpose,
     /// Always `Ed25519`: see [`KeyFacts::key_suite`].
     pub suite: Suite,
@@ -31,28 +31,28 @@ pub struct KeyFacts {
     pub tags: BTreeMap<String, String>,
     /// The state of the signing version, or else of the newest. `None` if the key does not exist.
     pub state: Option<KeyState>,
-    /// The threshold of that version.
+    /// The threshold of the signing version, or else of the newest.
     pub threshold: usize,
-    /// Its class.
+    /// The key's class, if it has one.
     pub class: Option<KeyClass>,
-    /// Its payload type, one of [`crate::payload::TYPES`]. A key that protects data has the name of its [`KeyPurpose`]
-    /// here.
+    /// The key's payload type, one of [`crate::payload::TYPES`]. A key that protects data has the name of its
+    /// [`KeyPurpose`] here.
     pub signs: &'static str,
 }
 
 impl KeyFacts {
-    /// The same facts about a key of this kind.
+    /// Sets the key's purpose and suite from its kind.
     pub(crate) fn with_kind(self, kind: KeyKind) -> Self {
         self.for_purpose(kind.purpose()).with_suite(kind.suite())
     }
 
-    /// The same facts about a key with this purpose.
+    /// Sets the key's purpose.
     #[must_use]
     pub fn for_purpose(self, purpose: KeyPurpose) -> Self {
         Self { signs: if purpose.protects_data() { purpose.name() } else { self.signs }, ..self }
     }
 
-    /// The same facts about a key with this suite.
+    /// Sets the key's suite.
     #[must_use]
     pub fn with_suite(mut self, suite: KeySuite) -> Self {
         if suite != KeySuite::Ed25519 {
@@ -67,7 +67,7 @@ impl KeyFacts {
         self.tags.get(SUITE_TAG).and_then(|name| name.parse().ok()).unwrap_or_default()
     }
 
-    /// The same facts about a key with this origin.
+    /// Sets the key's origin.
     #[must_use]
     pub fn with_origin(mut self, origin: KeyOrigin) -> Self {
         match origin {

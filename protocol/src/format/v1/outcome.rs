@@ -72,7 +72,7 @@ pub enum Outcome {
     },
     /// A client was registered, changed or removed.
     ClientChanged {
-        /// Its name.
+        /// The client's name.
         name: Name,
     },
     /// The membership was changed.
@@ -91,17 +91,17 @@ pub enum Outcome {
     },
     /// Permissions were changed: a policy, a group, or the rules of a class of keys.
     AccessChanged {
-        /// Its name.
+        /// The name of the policy, group or class.
         name: Name,
     },
     /// The request became a proposal, which awaits approvals.
     Waiting {
-        /// Digest of that request.
+        /// The digest of the request, which identifies the proposal.
         proposal: Digest,
     },
     /// A proposal was rejected or withdrawn.
     Dropped {
-        /// Digest of the request that asked for it.
+        /// The digest of the request that made the proposal.
         proposal: Digest,
     },
     /// A client's use of a key was approved.
@@ -124,9 +124,9 @@ pub enum Outcome {
         key: KeyId,
         /// The number of the action.
         number: u32,
-        /// Why.
+        /// The code of the refusal.
         why: ErrorCode,
-        /// Whether it is tried again.
+        /// Whether the action will be retried.
         again: bool,
     },
     /// A coordinator was granted serial numbers for signatures.
@@ -139,7 +139,7 @@ pub enum Outcome {
         node: NodeId,
         /// The first serial number.
         first: u64,
-        /// How many.
+        /// The number of serials granted.
         count: u32,
     },
     /// A participant of a key ceremony attested to what a holder shows.
@@ -194,9 +194,9 @@ impl Outcome {
     pub fn activated(core: &CertificateCore) -> Self {
         Self::Activated { key: core.key, version: core.version, core: core.digest() }
     }
-    /// The form of the outcome that is stored and hashed: without a refusal's message, or its advice to raise the state version.
-    /// Releases can therefore word a refusal differently and still agree on the history. The code and the other details are
-    /// fixed by the state version.
+    /// The form of the outcome that is stored and hashed: without a refusal's message, or its advice to raise the state
+    /// version. Releases can therefore word a refusal differently and still agree on the history. The code and the
+    /// other details are fixed by the state version.
     #[must_use]
     pub fn without_words(&self) -> Self {
         match self {
@@ -206,7 +206,7 @@ impl Outcome {
             other => other.clone(),
         }
     }
-    /// Its hash, as the history holds it.
+    /// The hash of the outcome, as the history holds it.
     #[must_use]
     pub fn digest(&self) -> Digest {
         tagged_hash("symbolon/outcome/v1", &encode(&self.without_words()))

@@ -19,7 +19,7 @@ crate::wire_struct!(CommitmentPair { hiding, binding });
 pub struct Commitments {
     /// The session.
     pub session: SigningSession,
-    /// The coordinator that they were made for, so that no other node can use them to frame the holder.
+    /// The coordinator that the commitments were made for, so that no other node can use them to frame the holder.
     pub coordinator: NodeId,
     /// The holder.
     pub node: NodeId,
@@ -64,7 +64,7 @@ impl Commitments {
         self.signature = identity.sign(Domain::Commitment, cluster, &self.payload(request));
         self
     }
-    /// Whether the holder with this identity signed them for this request.
+    /// Whether the holder with this identity signed these commitments for this request.
     #[must_use]
     pub fn verifies(&self, key: &PublicKey, cluster: &ClusterId, request: &Digest) -> bool {
         key.verifies(Domain::Commitment, cluster, &self.payload(request), &self.signature)
@@ -94,7 +94,7 @@ impl Round2 {
 pub struct Shares {
     /// The session.
     pub session: SigningSession,
-    /// Digest of the package that they were computed for.
+    /// Digest of the package that the shares were computed for.
     pub package: Digest,
     /// One canonical scalar for each message (RFC 9591 section 5.2).
     pub shares: Vec<[u8; 32]>,
@@ -116,7 +116,7 @@ impl Shares {
         self.signature = identity.sign(Domain::Package, cluster, &self.payload(request));
         self
     }
-    /// Whether the holder with this identity signed them for this request.
+    /// Whether the holder with this identity signed these shares for this request.
     #[must_use]
     pub fn verifies(&self, key: &PublicKey, cluster: &ClusterId, request: &Digest) -> bool {
         key.verifies(Domain::Package, cluster, &self.payload(request), &self.signature)

@@ -21,24 +21,24 @@ pub const DELAYS_MS: std::ops::RangeInclusive<u64> = 10_000..=90 * DELAY_MS;
 /// How long holders deal for a backup after it was begun, in milliseconds.
 pub const WINDOW_MS: u64 = 24 * 3_600_000;
 
-/// Key versions in one backup.
+/// The maximum number of key versions in one backup.
 pub const VERSIONS: usize = 20_000;
 
-/// Key versions that a backup may lack because their holders did not deal.
+/// The maximum number of key versions that a backup may lack because their holders did not deal.
 pub const OMITTED: usize = 32;
 
-/// Key versions, keys or clients in one request.
+/// The maximum number of key versions, keys or clients in one request.
 pub const BATCH: usize = 32;
 
-/// Bytes of a snapshot: all the secrets that a cluster can hold, and 32 MiB for the rest.
+/// The maximum size of a snapshot in bytes: all the secrets that a cluster can hold, and 32 MiB for the rest.
 pub const SNAPSHOT_BYTES: usize = 96 << 20;
 
 const _: () = assert!(SNAPSHOT_BYTES as u64 == limits::SECRETS_BYTES + (32 << 20));
 
-/// Bytes of a snapshot in one reply.
+/// The most bytes of a snapshot in one reply.
 pub const PAGE_BYTES: usize = 16 << 20;
 
-/// Bytes of a snapshot in one request.
+/// The most bytes of a snapshot in one request.
 pub const CHUNK_BYTES: usize = 2_560;
 
 /// The request attribute that includes a new key in backups. Its value is
@@ -56,7 +56,7 @@ pub struct Origin {
     pub cluster: ClusterId,
     /// The last applied entry.
     pub index: u64,
-    /// The root of the history after it.
+    /// The root of the history after the last applied entry.
     pub root: Digest,
     /// State time, milliseconds since 1970.
     pub time_ms: u64,
@@ -94,13 +94,13 @@ impl Manifest {
         tagged_hash("symbolon/backup-contents/v1", &encode(versions))
     }
 
-    /// Its hash.
+    /// The hash of the manifest, which voters and custodians sign.
     #[must_use]
     pub fn digest(&self) -> Digest {
         tagged_hash(MANIFEST, &encode(self))
     }
 
-    /// A voter's signature.
+    /// Signs the manifest as a voter.
     #[must_use]
     pub fn sign(&self, voter: &Identity) -> Signature {
         voter.sign_tagged(MANIFEST, &self.origin.cluster, self.digest().as_bytes())

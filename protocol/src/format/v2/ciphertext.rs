@@ -15,7 +15,7 @@ const TAG_BYTES: usize = 16;
 pub struct Header {
     /// The key.
     pub key: KeyId,
-    /// Its version.
+    /// The key version that the data is encrypted under.
     pub version: KeyVersion,
     /// The time lock, milliseconds since 1970; 0 for none.
     pub not_before_ms: u64,
@@ -39,7 +39,7 @@ pub struct Ciphertext {
 crate::wire_struct!(Ciphertext { header, body });
 
 impl Ciphertext {
-    /// How much longer it is than its plaintext, bytes.
+    /// How many bytes longer a ciphertext is than its plaintext.
     pub const OVERHEAD: usize = 1 + 32 + 4 + 8 + 3 * 32 + TAG_BYTES;
 
     /// The stored form: format, header, body.
@@ -66,7 +66,7 @@ impl Ciphertext {
         Ok(Self { header: header.ok_or_else(|| malformed("it names no encryption key"))?, body: Bytes(body.to_vec()) })
     }
 
-    /// The length of its plaintext.
+    /// The length of the plaintext, in bytes.
     #[must_use]
     pub const fn plaintext_len(&self) -> usize {
         self.body.0.len().saturating_sub(TAG_BYTES)

@@ -13,7 +13,7 @@ const RECEIPT: &str = "symbolon/dealings-receipt/v1";
 pub struct IncrementManifest {
     /// The entry after which the changes begin; `None` for a full snapshot.
     pub since: Option<u64>,
-    /// The entry at which they end.
+    /// The entry at which the changes end.
     pub origin: Origin,
     /// The version of the membership whose voters sign.
     pub membership: u64,
@@ -23,7 +23,7 @@ pub struct IncrementManifest {
 crate::wire_struct!(IncrementManifest { since, origin, membership, increment });
 
 impl IncrementManifest {
-    /// A voter's signature.
+    /// Signs the manifest as a voter.
     #[must_use]
     pub fn sign(&self, voter: &Identity) -> Signature {
         voter.sign_tagged(MANIFEST, &self.origin.cluster, &encode(self))
@@ -55,7 +55,7 @@ pub struct DealingsReceipt {
     pub custodian: Digest,
     /// The version and digest of each set.
     pub dealings: Vec<(VersionId, Digest)>,
-    /// The custodian's signature over both.
+    /// The custodian's signature over `custodian` and `dealings`.
     pub signature: Signature,
 }
 crate::wire_struct!(DealingsReceipt { custodian, dealings, signature });

@@ -1,8 +1,8 @@
 //! What a certificate core says from state version 3: its origin, and the commitment to a PRF key
 //! (`docs/adr/0030-the-transcript-commits-to-the-prf-key.md`).
 //!
-//! The field `transcript` of a post-quantum version holds the commitment and a marker. Every vote covers it, and clients
-//! of earlier releases still verify the certificate.
+//! The field `transcript` of a post-quantum version holds the commitment and a marker. Every vote covers it, and
+//! clients of earlier releases still verify the certificate.
 
 use crate::base::id::Digest;
 use crate::crypto::prf::PrfCommitment;
@@ -29,7 +29,7 @@ impl CertificateCore {
         self.key.purpose().can_be_post_quantum().then_some(PrfCommitment(commitment))
     }
 
-    /// The same core with a commitment, if one is given.
+    /// Writes the commitment to a PRF key, if one is given, into the core's `transcript`.
     pub(crate) fn with_prf_commitment(self, commitment: Option<PrfCommitment>) -> Self {
         let Some(PrfCommitment(commitment)) = commitment else { return self };
         let mut transcript = [0; 32];

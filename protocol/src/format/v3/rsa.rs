@@ -55,8 +55,8 @@ impl CertificateCore {
     /// Decodes the sharing of an RSA version, and checks that it matches the other fields.
     ///
     /// # Errors
-    /// As [`from_words`] and [`RsaSharing::verifying_key`]. [`RsaError::WrongModulus`], [`RsaError::CommitmentCount`], or
-    /// [`RsaError::ElementLength`] for a commitment.
+    /// As [`from_words`] and [`RsaSharing::verifying_key`]. [`RsaError::WrongModulus`], [`RsaError::CommitmentCount`],
+    /// or [`RsaError::ElementLength`] for a commitment.
     pub(crate) fn rsa_sharing(&self) -> Result<RsaSharing, RsaError> {
         let sharing: RsaSharing = from_words(&self.verifying_shares)?;
         if sharing.verifying_key()?.short() != self.public_key {

@@ -7,10 +7,10 @@ use super::{Checked, Patterns, Signer, Typed, Violation};
 
 /// The payload type of in-toto statements.
 const STATEMENT: &str = "application/vnd.in-toto+json";
-/// Since in-toto attestation 1.2 a predicate's name may stand between these, as in
-/// `application/vnd.in-toto.provenance+json`.
+/// The prefix and suffix of the payload types of statements. Since in-toto attestation 1.2 a predicate's name may stand
+/// between them, as in `application/vnd.in-toto.provenance+json`.
 const STATEMENT_PARTS: (&str, &str) = ("application/vnd.in-toto", "+json");
-/// Versions of statements.
+/// The accepted values of a statement's `_type`.
 const STATEMENT_VERSIONS: [&str; 2] = ["https://in-toto.io/Statement/v1", "https://in-toto.io/Statement/v0.1"];
 
 /// Constraints of DSSE envelopes.

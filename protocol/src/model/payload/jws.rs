@@ -16,9 +16,9 @@ pub struct Jws {
     /// Allowed values of the `typ` header, such as `JWT` or `at+jwt`. May also hold [`Jws::UNTYPED`] and
     /// [`Jws::FRACTIONAL_TIME`].
     pub types: Patterns,
-    /// Issuers.
+    /// Allowed issuers.
     pub issuers: Patterns,
-    /// Audiences. Each one that a token names must be allowed.
+    /// Allowed audiences. Every audience that a token names must be allowed.
     pub audiences: Patterns,
     /// Longest validity, milliseconds.
     pub max_validity_ms: u64,

@@ -79,7 +79,7 @@ trait Typed {
     fn name(&self) -> &'static str;
     /// Checks the constraints themselves.
     fn check(&self) -> Checked;
-    /// Checks a payload against them.
+    /// Checks a payload against the constraints.
     fn admit(&self, signer: &Signer<'_>, payload: &[u8]) -> Checked;
 }
 
@@ -134,9 +134,9 @@ impl<'a> PayloadRule<'a> {
 pub(crate) trait SigningKey {
     fn name(&self) -> &Name;
     fn suite(&self) -> KeySuite;
-    /// Whether this is its public key, as X.509 encodes it.
+    /// Whether `key`, as X.509 encodes it, is this version's public key.
     fn has_public_key(&self, key: &[u8]) -> bool;
-    /// Whether it is the old key of a migration statement, or the successor.
+    /// Whether this version is the old key of a migration statement, or the successor.
     fn is_party_to(&self, statement: &Statement) -> bool;
 }
 

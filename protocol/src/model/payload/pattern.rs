@@ -46,7 +46,7 @@ impl Pattern {
     pub fn as_str(&self) -> &str {
         &self.0
     }
-    /// Whether it matches a name.
+    /// Whether the pattern matches a name.
     #[must_use]
     pub fn covers(&self, name: &str) -> bool {
         covers(&self.0, name)

@@ -31,14 +31,14 @@ impl CertificateKind {
 pub struct SshCertificate {
     /// The allowed kind of certificate.
     pub kind: CertificateKind,
-    /// Principals: names of users or of hosts.
+    /// Allowed principals: names of users or of hosts.
     pub principals: Patterns,
     /// Whether a certificate may have no principals. OpenSSH before 10.3 can treat that as matching every principal;
     /// later releases reject it.
     pub any_principal: bool,
     /// Longest validity, milliseconds.
     pub max_validity_ms: u64,
-    /// Critical options and extensions, by their names.
+    /// Allowed names of critical options and extensions.
     pub options: Patterns,
 }
 crate::wire_struct!(SshCertificate { kind, principals, any_principal, max_validity_ms, options });

@@ -44,9 +44,9 @@ const ATTRIBUTES: [(ObjectIdentifier, &str); 9] = [
 /// Constraints of X.509 certificates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct X509 {
-    /// Attributes of the subject, each as `CN=www.example.org`; and the entries [`X509::CRL`] and [`X509::CSR`].
+    /// Allowed attributes of the subject, each as `CN=www.example.org`. May also hold [`X509::CRL`] and [`X509::CSR`].
     pub subjects: Patterns,
-    /// DNS names; and other alternative names, after [`X509::IP`] or [`X509::URI`].
+    /// Allowed DNS names. May also hold other alternative names, prefixed by [`X509::IP`] or [`X509::URI`].
     pub dns_names: Patterns,
     /// Whether CA certificates are allowed. Such a CA can issue certificates without any of these constraints.
     pub authority: bool,
@@ -94,13 +94,13 @@ impl X509 {
     pub const CRL: &'static str = "<crl>";
     /// The entry of `subjects` that allows certificate requests for the key itself. No wildcard implies it.
     pub const CSR: &'static str = "<csr>";
-    /// Starts an entry of `dns_names` that is an [`IpNetwork`].
+    /// The prefix of an entry of `dns_names` that is an [`IpNetwork`].
     pub const IP: &'static str = "IP:";
-    /// Starts an entry of `dns_names` that is a pattern of URIs.
+    /// The prefix of an entry of `dns_names` that is a pattern of URIs.
     pub const URI: &'static str = "URI:";
 
-    /// Whether the rule allows what [`X509::CRL`] or [`X509::CSR`] stands for. One that allows CA certificates allows
-    /// both.
+    /// Whether the rule allows what [`X509::CRL`] or [`X509::CSR`] stands for. A rule that allows CA certificates
+    /// allows both.
     #[must_use]
     pub fn allows(&self, entry: &str) -> bool {
         self.authority || self.subjects.iter().any(|pattern| pattern.as_str() == entry)
@@ -137,7 +137,8 @@ impl X509 {
             .admit_list(signer, &read(payload, "the revocation list")?)
     }
 
-    /// The names in a request are not constrained: they are the key owner's, and the issuing CA checks them.
+    /// Checks that a certificate request is allowed, and is for the signing key itself. Its names are not constrained:
+    /// they are the key owner's, and the issuing CA checks them.
     fn admit_request(&self, signer: &Signer<'_>, payload: &[u8]) -> Checked {
         if !self.allows(Self::CSR) {
             return Err(Violation::from(
@@ -173,7 +174,8 @@ impl X509 {
         names.iter().try_for_each(|name| admit_alternative_name(self, name))
     }
 
-    /// Without a DNS name, TLS clients match the host against the common name (RFC 6125, section 6.4.4).
+    /// Checks the common names against the allowed DNS names. Without a DNS name, TLS clients match the host against
+    /// the common name (RFC 6125, section 6.4.4).
     fn admit_common_names(&self, certificate: &TbsCertificate) -> Checked {
         for one in certificate.subject().iter() {
             // A name with an inner space, such as a person's, matches no host.
@@ -280,8 +282,8 @@ impl Typed for X509 {
         require_max_validity(self.max_validity_ms)
     }
     fn admit(&self, signer: &Signer<'_>, payload: &[u8]) -> Checked {
-        // The first field tells them apart. A certificate's version is tagged, or left out for version 1, where the
-        // serial follows.
+        // The first field tells requests, revocation lists and certificates apart. A certificate's version is tagged,
+        // or left out for version 1, where the serial follows.
         let outer = der::asn1::AnyRef::from_der(payload).map(der::asn1::AnyRef::value).unwrap_or_default();
         match outer {
             [0x02, 1, 0, ..] => self.admit_request(signer, payload),

@@ -7,7 +7,8 @@ use crate::base::wire::{WireError, decode, encode};
 
 /// The request attribute that asks for a statement to be signed. It requires permission to rotate the key.
 pub const ATTRIBUTE: &str = "symbolon.migration";
-/// No payload of any type starts like this, and raw keys refuse messages that do.
+/// The prefix of every migration statement. No payload of any type starts with it, and raw keys refuse messages that
+/// do.
 pub(crate) const PREFIX: &[u8] = b"symbolon key migration v1\0";
 
 /// One version of a key.
@@ -16,7 +17,7 @@ pub(crate) const PREFIX: &[u8] = b"symbolon key migration v1\0";
 pub struct Party {
     /// The key's name.
     pub name: Name,
-    /// Its id.
+    /// The key's id.
     pub key: KeyId,
     /// The version.
     pub version: KeyVersion,
@@ -25,16 +26,16 @@ pub struct Party {
 }
 crate::wire_struct!(Party { name, key, version, public_key });
 
-/// What both keys sign.
+/// A migration statement: the message that both the old key and its successor sign.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Statement {
-    /// The cluster that holds them.
+    /// The cluster that holds both keys.
     pub cluster: ClusterId,
     /// The old key.
     pub from: Party,
-    /// Its successor.
+    /// The key that succeeds the old one.
     pub to: Party,
-    /// Both sign until this time, in milliseconds since 1970.
+    /// The time until which both keys sign, in milliseconds since 1970.
     pub overlap_ends_ms: u64,
 }
 crate::wire_struct!(Statement { cluster, from, to, overlap_ends_ms });
@@ -49,7 +50,7 @@ impl Statement {
     /// The inverse of [`Statement::to_message`].
     ///
     /// # Errors
-    /// The bytes are anything else.
+    /// [`WireError`] if the bytes are not a migration statement.
     pub fn from_message(message: &[u8]) -> Result<Self, WireError> {
         decode(message.strip_prefix(PREFIX).ok_or(WireError::Invalid("the migration statement"))?)
     }

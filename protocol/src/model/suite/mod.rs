@@ -53,7 +53,7 @@ macro_rules! suites {
             /// Every suite, including those whose keys can only be imported.
             pub const KNOWN: &[Self] = &[$(Self::$suite),+];
 
-            /// Its row in the table of suites. Not part of the public API.
+            /// The suite's row in the table of suites. Not part of the public API.
             #[doc(hidden)]
             #[must_use]
             pub const fn spec(self) -> &'static SuiteSpec {
@@ -108,7 +108,7 @@ impl KeySuite {
     pub const ALL: [Self; 5] =
         [Self::Ed25519, Self::EcdsaP256, Self::EcdsaSecp256k1, Self::Bip340, Self::Ed25519MlDsa65];
 
-    /// Whether the cluster can generate its keys. Every version of any other key is imported.
+    /// Whether the cluster can generate keys of this suite. Every version of any other key is imported.
     #[must_use]
     pub fn is_generated(self) -> bool {
         Self::ALL.contains(&self)
@@ -122,13 +122,13 @@ impl KeySuite {
         if self.is_generated() { Ok(()) } else { Err(Refusal::new(ErrorCode::Unsupported, NO_RSA)) }
     }
 
-    /// Its name on the command line, in policies, in JSON and in logs.
+    /// The suite's name on the command line, in policies, in JSON and in logs.
     #[must_use]
     pub const fn name(self) -> &'static str {
         self.spec().name
     }
 
-    /// Whether it is ECDSA.
+    /// Whether the suite is ECDSA, on any curve.
     #[must_use]
     pub const fn is_ecdsa(self) -> bool {
         matches!(self.spec().algorithm, Algorithm::Ecdsa(_))
@@ -140,7 +140,7 @@ impl KeySuite {
         self.spec().jws
     }
 
-    /// Its key type in SSH (RFC 4253, 5656 and 8709).
+    /// The suite's key type in SSH (RFC 4253, 5656 and 8709).
     #[must_use]
     pub const fn ssh_name(self) -> Option<&'static str> {
         match self.spec().ssh {
@@ -149,7 +149,7 @@ impl KeySuite {
         }
     }
 
-    /// Its signature algorithm in X.509 (RFC 5758 and 8410); for RSA, that of the default scheme.
+    /// The suite's signature algorithm in X.509 (RFC 5758 and 8410); for RSA, that of the default scheme.
     #[must_use]
     pub const fn x509_algorithm(self) -> Option<Oid> {
         match self.spec().x509 {
@@ -158,7 +158,7 @@ impl KeySuite {
         }
     }
 
-    /// The algorithm of its public keys in X.509 (RFC 3279, 5480 and 8410).
+    /// The algorithm of the suite's public keys in X.509 (RFC 3279, 5480 and 8410).
     #[must_use]
     pub fn x509_key_algorithm(self) -> Option<AlgorithmIdentifierOwned> {
         let names = self.spec().x509?;
@@ -179,7 +179,7 @@ impl KeySuite {
         }
     }
 
-    /// Refuses a payload type that it does not [sign](Self::signs).
+    /// Refuses a payload type that the suite does not [sign](Self::signs).
     ///
     /// # Errors
     /// `invalid_argument` naming the suites that do.

@@ -36,7 +36,7 @@ pub(crate) fn words(threshold: Threshold, digests: impl Iterator<Item = Word>) -
     [first].into_iter().chain(digests).collect()
 }
 
-/// The threshold and the digests.
+/// Parses the words of a public key into the threshold and the digests of the holders' keys.
 fn read(words: &[Word]) -> Option<(usize, &[Word])> {
     let ([padding @ .., t], digests) = words.split_first()?;
     let threshold = Threshold::new((*t).into(), digests.len())?;
@@ -107,7 +107,7 @@ impl HolderKey {
         Sha256::digest(self.public.as_slice()).into()
     }
 
-    /// Whether the public key lists it.
+    /// Whether the hybrid public key lists this holder's key.
     pub(crate) fn is_part_of(&self, key: &VerifyingKey) -> bool {
         quorum_of(key).is_some_and(|(_, digests)| digests.contains(&self.digest()))
     }

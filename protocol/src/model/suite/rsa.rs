@@ -71,7 +71,7 @@ impl VerifyingKey {
         bytes
     };
 
-    /// The size of the modulus, if it is an RSA key.
+    /// The size of the modulus in bits, if this is an RSA key.
     #[must_use]
     pub fn rsa_bits(&self) -> Option<u32> {
         Modulus::bits_of(self.as_bytes()).ok().filter(|_| self.suite() == KeySuite::Rsa)

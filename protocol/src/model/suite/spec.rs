@@ -7,20 +7,20 @@ use super::VerifyingKey;
 
 /// One row of the table of suites. It has no defaults: a new suite states every field.
 pub struct SuiteSpec {
-    /// Its name on the command line, in policies, in JSON and in logs.
+    /// The suite's name on the command line, in policies, in JSON and in logs.
     pub name: &'static str,
     /// The signature algorithm, as a verifier sees it.
     pub algorithm: Algorithm,
-    /// The group in which its keys are shared.
+    /// The group in which the suite's keys are shared.
     pub group: GroupId,
     /// The protocol by which holders sign at the newest state version.
     pub protocol: Protocol,
     /// The most messages in one request, at every state version.
     pub messages_per_request: usize,
-    /// Whether it can sign a bare digest.
+    /// Whether the suite can sign a bare digest.
     pub signs_digests: bool,
-    /// Whether each holder also signs with an ML-DSA key of its own. The public key lists those, so the holders of a
-    /// version cannot change.
+    /// Whether each holder also signs with an ML-DSA key of its own. The public key lists those keys, so the holders of
+    /// a version cannot change.
     pub has_holder_keys: bool,
     /// What to tell whoever creates a key, while the suite is a preview.
     pub preview: Option<&'static str>,
@@ -28,11 +28,11 @@ pub struct SuiteSpec {
     pub jws: &'static [&'static str],
     /// The curve of a JSON web key of type `EC` (RFC 7518 and 8812).
     pub jwk_curve: Option<&'static str>,
-    /// Its names in SSH (RFC 5656 and 8709).
+    /// The suite's names in SSH (RFC 5656 and 8709).
     pub ssh: Option<SshNames>,
-    /// Its names in X.509 (RFC 5480, 5758 and 8410).
+    /// The suite's names in X.509 (RFC 5480, 5758 and 8410).
     pub x509: Option<X509Names>,
-    /// Its `SignatureScheme` in TLS 1.3 (RFC 8446, section 4.2.3).
+    /// The suite's `SignatureScheme` in TLS 1.3 (RFC 8446, section 4.2.3).
     pub tls13: Option<u16>,
     pub(super) verifier: &'static dyn Verifier,
 }
@@ -70,7 +70,7 @@ pub enum GroupId {
     P256,
     /// secp256k1.
     Secp256k1,
-    /// The units modulo the key's own modulus. Their number is secret, so shares are integers.
+    /// The units modulo the key's own modulus. The order of this group is secret, so shares are integers.
     Rsa,
 }
 
@@ -104,7 +104,7 @@ pub enum Multiparty {
 pub struct SshNames {
     /// The key type.
     pub key_type: &'static str,
-    /// The curve identifier that follows it in a public key.
+    /// The curve identifier that follows the key type in a public key.
     pub curve: Option<&'static str>,
     /// The signature algorithms, the usual one first.
     pub signatures: &'static [&'static str],
@@ -113,17 +113,18 @@ pub struct SshNames {
 /// A suite's names in X.509.
 #[derive(Debug, Clone, Copy)]
 pub struct X509Names {
-    /// The signature algorithm, for messages.
+    /// The name of the signature algorithm, for error messages.
     pub label: &'static str,
     /// The signature algorithm.
     pub signature: Oid,
-    /// The algorithm of its public keys.
+    /// The algorithm of the suite's public keys.
     pub key: Oid,
-    /// The named curve, which is that algorithm's parameter.
+    /// The named curve, which is the parameter of the key algorithm.
     pub curve: Option<Oid>,
 }
 
-/// A suite's public keys and signatures. The provided methods suit one with a single encoding of each.
+/// Parses a suite's public keys and verifies its signatures. The provided methods fit a suite with a single encoding of
+/// each.
 pub(super) trait Verifier: Sync {
     /// Validates a public key, and returns its canonical encoding.
     fn parse(&self, bytes: &[u8]) -> Option<Vec<u8>>;

@@ -30,7 +30,7 @@ impl TaprootTweak {
     /// `invalid_argument` if its value is not one of [`TaprootTweak::attribute_value`].
     pub fn of_request(attributes: &BTreeMap<String, String>) -> Result<Option<Self>, Refusal> {
         let Some(value) = attributes.get(Self::ATTRIBUTE) else { return Ok(None) };
-        // One spelling only, or a policy that forbids a root could be evaded.
+        // Accept only one spelling, or a policy that forbids a root could be evaded.
         let tweak = value.parse::<Self>().ok().filter(|tweak| tweak.attribute_value() == *value);
         tweak.map(Some).ok_or_else(|| {
             let message = format!("attribute `{}` is `bip86`, or 64 lower-case hexadecimal digits", Self::ATTRIBUTE);

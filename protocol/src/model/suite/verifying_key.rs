@@ -29,32 +29,32 @@ impl VerifyingKey {
         Ok(Self { suite, bytes })
     }
 
-    /// From the shared point and, for a hybrid key, the list of holder keys.
+    /// Assembles a public key from the shared point and, for a hybrid key, the list of holder keys.
     pub(crate) fn from_parts(suite: KeySuite, point: &[u8], holder_keys: &[[u8; 32]]) -> Option<Self> {
         let point = suite.spec().verifier.key_of_point(point)?;
         Self::from_bytes(suite, &[point, holder_keys.as_flattened()].concat()).ok()
     }
 
-    /// Its suite.
+    /// The key's suite.
     #[must_use]
     pub const fn suite(&self) -> KeySuite {
         self.suite
     }
 
-    /// Its encoding.
+    /// The key's canonical encoding.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// The 32 bytes by which certificates, revocation lists and backups identify it.
+    /// The 32 bytes by which certificates, revocation lists and backups identify the key.
     #[must_use]
     pub fn short(&self) -> [u8; 32] {
         self.suite.spec().verifier.short(&self.bytes).unwrap_or_default()
     }
 
-    /// The key as X.509 holds it: an ECDSA key as an uncompressed point, an RSA key as an `RSAPublicKey`, any other as it
-    /// is.
+    /// The key as X.509 holds it: an ECDSA key as an uncompressed point, an RSA key as an `RSAPublicKey`, any other as
+    /// it is.
     #[must_use]
     pub fn uncompressed(&self) -> Vec<u8> {
         self.suite.spec().verifier.uncompressed(&self.bytes).unwrap_or_else(|| self.bytes.clone())
@@ -72,7 +72,8 @@ impl VerifyingKey {
         self.suite.spec().verifier.verifies(self, message, signature)
     }
 
-    /// Whether an ECDSA or RSA signature of a digest is valid. In ECDSA it has 32 bytes, and s may be high or low.
+    /// Whether an ECDSA or RSA signature of a digest is valid. In ECDSA the digest has 32 bytes, and s may be high or
+    /// low.
     #[must_use]
     pub fn verifies_digest(&self, digest: &[u8], signature: &[u8]) -> bool {
         self.suite.spec().verifier.verifies_digest(self, digest, signature)

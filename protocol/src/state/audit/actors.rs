@@ -12,8 +12,8 @@ use crate::state::access::{principals, removals};
 use crate::state::backup::restore;
 use crate::state::records::{self, KeyRecord};
 
-/// Whom an identity has stood for, as far as the tables remember: the client that was last removed with it, the one that has
-/// it, and the owner of a session that has not been over for long.
+/// The actors that have used an identity, as far as the tables remember: the client that was last removed with it, the
+/// client that has it now, and the owner of a current or recently ended session.
 ///
 /// # Errors
 /// [`StoreFault`] when the tables cannot be read.

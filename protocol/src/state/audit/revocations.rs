@@ -12,17 +12,17 @@ use crate::state::records::{ClusterRecord, KeyRecord, VersionRecord};
 /// A permanent entry of the revocation list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Revocation {
-    /// Index of the entry that revoked it.
+    /// The log index of the entry that revoked the version.
     pub index: u64,
-    /// State time of that entry, milliseconds since 1970.
+    /// The state time of the revocation, milliseconds since 1970.
     pub time_ms: u64,
-    /// The key.
+    /// The key's id.
     pub key: KeyId,
-    /// Its name.
+    /// The key's name.
     pub name: Name,
-    /// The version.
+    /// The revoked version.
     pub version: KeyVersion,
-    /// Its public key; on P-256 and secp256k1 the x coordinate, and for RSA the SHA-256 of the modulus.
+    /// The version's public key; on P-256 and secp256k1 the x coordinate, and for RSA the SHA-256 of the modulus.
     pub public_key: [u8; 32],
     /// The reason given for the revocation.
     pub reason: String,

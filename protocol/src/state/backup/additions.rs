@@ -1,4 +1,5 @@
-//! What backups hold from state version 4 on, beside the released parts of an [`Increment`](super::increment::Increment).
+//! What backups hold from state version 4 on, beside the released parts of an
+//! [`Increment`](super::increment::Increment).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +30,8 @@ pub struct NextCustodians {
 crate::wire_struct!(NextCustodians { custody, custodians });
 
 impl NextCustodians {
-    /// The whole delay begins again, so that the new administrators have time to cancel it.
+    /// Restores the pending change of custodians. Its whole delay begins again, so that the new administrators have
+    /// time to cancel it.
     pub(crate) fn import(&self, tables: &mut Transaction<'_>, cluster: &ClusterRecord) -> Result<(), Stop> {
         custody::required(tables, cluster.time_ms)?;
         self.custodians.iter().try_for_each(|custodian| custody::register(tables, custodian))?;
@@ -37,7 +39,7 @@ impl NextCustodians {
     }
 }
 
-/// The additions to the rules.
+/// The cluster-wide state that backups hold from state version 4 on.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct RuleAdditions {
     pub(crate) next_custodians: Option<NextCustodians>,
@@ -64,7 +66,7 @@ impl RuleAdditions {
     }
 }
 
-/// The additions to one key.
+/// The state of one key that backups hold from state version 4 on.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct KeyAdditions {
     pub(crate) schedules: Vec<Scheduled>,
@@ -83,22 +85,22 @@ impl KeyAdditions {
     }
 }
 
-/// The additions to the items of an increment.
+/// The part of an increment that was added in state version 4.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Additions {
-    /// Present if the increment has the rules.
+    /// The cluster-wide additions. Present if the increment has the rules.
     pub(crate) rules: Option<RuleAdditions>,
-    /// For those of the increment's keys that have any.
+    /// The additions of each key in the increment that has any.
     pub(crate) keys: BTreeMap<KeyId, KeyAdditions>,
-    /// `None` for a lease that was closed.
+    /// The credential leases that changed; `None` for a lease that was closed.
     pub(crate) leases: Leases<Option<Lease>>,
-    /// The records of owners; `None` for one that was removed.
+    /// The delegation records that changed, by owner; `None` for a record that was removed.
     pub(crate) delegations: BTreeMap<(Name, RecordId), Option<Record>>,
 }
 crate::wire_struct!(Additions { rules, keys, leases, delegations });
 
 impl Additions {
-    /// Adds those of a later increment, which has these keys.
+    /// Merges in the additions of a later increment, which contains `keys`.
     pub(super) fn updated<'a>(mut self, later: Self, keys: impl Iterator<Item = &'a KeyId>) -> Self {
         keys.for_each(|id| drop(self.keys.remove(id)));
         self.keys.extend(later.keys);
@@ -107,7 +109,7 @@ impl Additions {
         Self { rules: later.rules.or(self.rules), ..self }
     }
 
-    /// Whether it has a change of leases.
+    /// Whether the increment changes any credential lease.
     #[must_use]
     pub fn has_leases(&self) -> bool {
         !self.leases.is_empty()

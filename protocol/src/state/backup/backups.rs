@@ -33,13 +33,13 @@ const RESHARE: &str = "reshare key";
 /// A key's backup status.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Inclusion {
-    /// The state time from which it is included, or `None` if it is not.
+    /// The state time from which the key is included in backups, or `None` if it is not included.
     pub from_ms: Option<u64>,
-    /// Whether a backup of it was ever authorised. Neither refresh nor destruction reaches that copy.
+    /// Whether a backup of the key was ever authorised. Neither refresh nor destruction reaches that copy.
     pub exported: bool,
-    /// The newest good backup that has it.
+    /// The newest good backup that holds the key.
     pub saved: Option<Saved>,
-    /// The state time just before a secret was last stored under it.
+    /// The state time just before a secret was last stored under the key.
     pub secrets_ms: Option<u64>,
 }
 crate::wire_struct!(Inclusion { from_ms, exported, saved, secrets_ms });
@@ -66,13 +66,13 @@ impl Inclusion {
 /// What a good backup holds of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Saved {
-    /// The entry that began the backup.
+    /// The log index of the entry that began the backup.
     pub index: u64,
-    /// When its snapshot was taken, in state time.
+    /// The state time at which the backup's snapshot was taken.
     pub time_ms: u64,
-    /// The digest of its custodians.
+    /// The digest of the backup's custodians.
     pub custody: Digest,
-    /// The versions in it.
+    /// The key's versions in the backup.
     pub versions: BTreeSet<KeyVersion>,
 }
 crate::wire_struct!(Saved { index, time_ms, custody, versions });
@@ -80,15 +80,15 @@ crate::wire_struct!(Saved { index, time_ms, custody, versions });
 /// An authorised backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupRecord {
-    /// The digest of its request.
+    /// The backup's id: the digest of the request that began it.
     pub id: Digest,
-    /// The client that may collect it.
+    /// The client that may collect the backup.
     pub client: PublicKey,
-    /// Its custodians.
+    /// The custodians that the backup is dealt to.
     pub custody: Custody,
-    /// The entry that began it.
+    /// The log index of the entry that began the backup.
     pub index: u64,
-    /// When it began, in state time.
+    /// The state time at which the backup began.
     pub begun_ms: u64,
     /// The manifest that each custodian has signed for.
     pub receipts: BTreeMap<NodeId, Digest>,
@@ -407,6 +407,8 @@ pub(super) fn take_contents(
     Ok(contents)
 }
 
+/// Records a custodian's receipt. Once all custodians have signed for the same manifest, marks the backup's key
+/// versions as saved.
 fn confirm(tables: &mut Transaction<'_>, cluster: &ClusterRecord, receipt: &Receipt) -> Result<(), Stop> {
     let manifest = &receipt.manifest;
     if manifest.origin.cluster != cluster.cluster {

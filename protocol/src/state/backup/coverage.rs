@@ -16,21 +16,21 @@ use crate::state::records::{self, ClusterRecord, KeyRecord};
 use crate::state::shares::upkeep;
 use crate::state::{Stop, mounts, refuse};
 
-/// The sets of dealings that are remembered for one version.
+/// The number of sets of dealings that are remembered for one version.
 const SETS_KEPT: usize = 4;
 
 /// A set of dealings that a backup service has written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DealingsRecord {
-    /// Its digest.
+    /// The digest of the set.
     pub digest: Digest,
-    /// The digest of its custodians.
+    /// The digest of the custodians that the set was dealt to.
     pub custody: Digest,
     /// Whether enough holders dealt that a threshold of them is honest.
     pub is_complete: bool,
-    /// The custodians whose receipts name it.
+    /// The custodians whose receipts name the set.
     pub confirmed_by: BTreeSet<NodeId>,
-    /// Whether they are enough to restore it.
+    /// Whether enough custodians have confirmed the set to restore the version.
     pub is_verified: bool,
 }
 crate::wire_struct!(DealingsRecord { digest, custody, is_complete, confirmed_by, is_verified });
@@ -41,13 +41,13 @@ impl DealingsRecord {
     }
 }
 
-/// The sets of a version, in the order in which they were last reported.
+/// The sets of dealings of a version, in the order in which they were last reported.
 pub(super) fn sets(tables: &impl Tables, version: &VersionId) -> Result<Vec<DealingsRecord>, StoreFault> {
     let (key, number) = version;
     Ok(read(tables, &schema::dealings(key, *number))?.unwrap_or_default())
 }
 
-/// Stores the sets of a version, and promotes it if it is staged and now written.
+/// Stores a version's sets of dealings, and promotes the version if it is staged and now written.
 fn store(
     tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
@@ -64,7 +64,7 @@ fn store(
     Ok(())
 }
 
-/// Records a set that was dealt to the custodians in force.
+/// Records a set of dealings that a service has written for the custodians in force.
 pub(super) fn record_written(
     tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
@@ -119,8 +119,8 @@ pub(super) fn confirm(
     Ok(())
 }
 
-/// The set that stands for a version: the last one reported for the custodians with this digest. Earlier ones may have
-/// left the folder.
+/// The set of dealings that counts for a version: the last one reported for the custodians with this digest. Earlier
+/// sets may have been removed from the backup folder.
 fn last_set(
     tables: &impl Tables,
     version: &VersionId,
@@ -137,24 +137,25 @@ pub(super) fn is_verified(
     Ok(last_set(tables, version, custody)?.is_some_and(|set| set.is_verified))
 }
 
-/// What would be lost of a key together with its cluster.
+/// The parts of a key that would be lost together with its cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Exposure {
-    /// Whether it should have a backup: it is included, or it protects data or signs for a mount and is not excluded.
+    /// Whether the key should have a backup: it is included, or it protects data or signs for a mount and is not
+    /// excluded.
     pub needs_backup: bool,
-    /// Whether somebody chose to leave it out.
+    /// Whether somebody chose to leave the key out of backups.
     pub is_excluded: bool,
     /// The versions that are written, or in a good backup file.
     pub written: BTreeSet<KeyVersion>,
     /// The versions that are neither written nor in a good backup file, each with the state time of its creation.
     pub unwritten: BTreeMap<KeyVersion, u64>,
-    /// Those of them that were dealt, but by too few holders.
+    /// The unwritten versions that were dealt, but by too few holders.
     pub degraded: BTreeSet<KeyVersion>,
     /// The version that waits for its backup.
     pub staged: Option<KeyVersion>,
-    /// Whether a secret was stored under it after its last good backup file. With a backup service, the
-    /// [`Backlog`](journal::Backlog) has those instead.
+    /// Whether a secret was stored under the key after its last good backup file. With a backup service, the
+    /// [`Backlog`](journal::Backlog) counts such secrets instead.
     pub has_newer_secrets: bool,
 }
 crate::wire_struct!(Exposure { needs_backup, is_excluded, written, unwritten, degraded, staged, has_newer_secrets });
@@ -186,7 +187,8 @@ impl Exposure {
         for version in due_records(tables, key)? {
             let set = last_set(tables, &(*key, version.number), custody)?;
             let is_in_file = saved.as_ref().is_some_and(|saved| saved.versions.contains(&version.number));
-            // Such a version is never reshared, so no more holders will deal it. Nor will it ever sign again.
+            // A revoked signing version is never reshared, so no more holders will deal it. Nor will it ever sign
+            // again.
             let is_spent = version.state == KeyState::Revoked && !key.purpose().protects_data();
             if is_in_file || set.as_ref().is_some_and(|set| set.is_written() || is_spent) {
                 exposure.written.insert(version.number);
@@ -198,8 +200,8 @@ impl Exposure {
         Ok(exposure)
     }
 
-    /// Whether the key should have a backup, given whether a PKI or SSH mount signs with it, which [`Self::of`] does not
-    /// look up. Losing such a key loses a certificate authority.
+    /// Whether the key should have a backup, given whether a PKI or SSH mount signs with it, which [`Self::of`] does
+    /// not look up. Losing such a key loses a certificate authority.
     #[must_use]
     pub const fn is_needed(&self, is_authority: bool) -> bool {
         self.needs_backup || (is_authority && !self.is_excluded)
@@ -210,14 +212,14 @@ impl Exposure {
     }
 }
 
-/// The backups of one key, without what they reveal about the rest of the cluster.
+/// The backup status of one key, which reveals nothing about other keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyBackups {
-    /// Whether a backup may hold one of its versions.
+    /// Whether a backup may hold one of the key's versions.
     pub was_backed_up: bool,
     /// Whether a backup service has ever run.
     pub has_service: bool,
-    /// What lacks a backup.
+    /// The parts of the key that lack a backup.
     pub exposure: Exposure,
 }
 crate::wire_struct!(KeyBackups { was_backed_up, has_service, exposure });

@@ -23,7 +23,7 @@ const REGISTERED: usize = 64;
 pub struct CustodyRecord {
     /// The custodians in force.
     pub current: Custody,
-    /// Since when, in state time.
+    /// The state time since which the current custodians are in force.
     pub since_ms: u64,
     /// The state time of a pending change, and the new custodians.
     pub next: Option<(u64, Custody)>,
@@ -49,7 +49,7 @@ impl CustodyRecord {
     }
 }
 
-/// The record at a state time. A pending change takes effect when it is due, without a log entry.
+/// The custody record at a state time. A pending change takes effect when it is due, without a log entry.
 ///
 /// # Errors
 /// [`StoreFault`] when it cannot be read.
@@ -86,7 +86,8 @@ pub(crate) fn check_settled(tables: &impl Tables, time_ms: u64, named: Option<Di
     }
 }
 
-/// Like [`check_settled`], for a new key. Its request may instead name both sides of a pending change.
+/// Checks that `named` identifies everybody who will get a new key. Unlike [`check_settled`], it accepts a pending
+/// change of custodians if the request names both sides of it.
 pub(crate) fn check_recipients(tables: &impl Tables, time_ms: u64, named: Option<Digest>) -> Result<(), Stop> {
     let is_named = named == Some(required(tables, time_ms)?.recipients_digest());
     if is_named && Rules::in_force(tables)?.includes_during_custody_change {

@@ -36,18 +36,18 @@ use crate::state::secrets::metadata::{self, SecretMetadata};
 use crate::state::secrets::store::{self, Bucket};
 use crate::state::{catalog, leases};
 
-/// A key.
+/// One key in an increment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyEntry {
-    /// What a snapshot holds of it.
+    /// The key's record, versions and controls.
     pub saved: SavedKey,
-    /// The state time from which it is included in backups, if it is.
+    /// The state time from which the key is included in backups, if it is.
     pub included_from_ms: Option<u64>,
-    /// Its deletion rules, and whether it is excluded.
+    /// The key's settings that [`SavedKey`] cannot hold, such as its deletion rules and its exclusion from backups.
     pub extras: KeyExtras,
-    /// Its staged version.
+    /// The key's staged version, if it has one.
     pub staged: Option<(KeyVersion, SavedVersion)>,
-    /// Its scheduled actions with their times, which a restore only lists.
+    /// The key's scheduled actions with their times. A restore only lists them.
     pub schedules: Vec<(u64, Planned)>,
 }
 crate::wire_struct!(KeyEntry { saved, included_from_ms, extras, staged, schedules });
@@ -60,7 +60,8 @@ impl KeyEntry {
         all.filter(|(_, version)| version.is_live()).map(|(number, version)| (*number, version))
     }
 
-    /// `None` for the log key, and for a key whose first version does not exist yet or has failed.
+    /// Reads the entry of a key. `None` for the log key, and for a key whose first version does not exist yet or has
+    /// failed.
     fn of(tables: &impl Tables, cluster: &ClusterRecord, record: &KeyRecord) -> Result<Option<Self>, StoreFault> {
         let id = &record.id;
         let Some(saved) = SavedKey::of(tables, cluster, id)? else { return Ok(None) };
@@ -82,22 +83,22 @@ impl KeyEntry {
     }
 }
 
-/// A secret.
+/// One secret in an increment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SecretEntry {
-    /// With its ciphertexts.
+    /// The secret, with its ciphertexts.
     Saved(SavedSecret),
-    /// None of its keys is included in backups.
+    /// The secret is left out, because none of its keys is included in backups.
     Withheld {
-        /// Its generation, which is not used again.
+        /// The secret's generation, which must not be used again.
         generation: u64,
     },
-    /// It was deleted.
+    /// The secret was deleted.
     Deleted,
 }
 crate::wire_enum!(SecretEntry { 1 => Saved(secret), 2 => Withheld { generation }, 3 => Deleted });
 
-/// Everything but keys, secrets and the catalog.
+/// The cluster-wide part of an increment: everything but keys, secrets and the catalog.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RulesEntry {
     /// Clients, policies, class rules, custodians and revocations.
@@ -114,20 +115,20 @@ crate::wire_struct!(RulesEntry { snapshot, settings, lost_names, tenancy });
 /// Which secrets an increment holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Secrets {
-    /// Those with a version under a key that is included in backups, or soon will be.
+    /// The secrets with a version under a key that is included in backups, or soon will be.
     OfIncludedKeys,
-    /// All of them, for a restore from a node's directory.
+    /// Every secret, for a restore from a node's directory.
     All,
 }
 
 /// The formats of backups. Each holds what the one before does, and more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Format {
-    /// That of state versions 2 and 3.
+    /// The format of state versions 2 and 3.
     First,
-    /// With the additions of state version 4.
+    /// The format of state version 4, which has the additions.
     Second,
-    /// With the settings, the client statuses and the owners' records of state version 5.
+    /// The format of state version 5, which adds its settings, client statuses and delegation records.
     Third,
 }
 
@@ -142,7 +143,7 @@ impl Format {
         }
     }
 
-    /// The read of a page of an increment in this format.
+    /// The command that reads a page of an increment in this format.
     #[must_use]
     pub const fn read(self, session: Digest, since: Option<u64>, page: u8) -> ServiceCommand {
         match self {
@@ -174,7 +175,7 @@ pub(crate) fn take_later_settings(settings: &mut BTreeSet<Setting>) -> Vec<Resto
     later.map(|setting| RestoreStep::Lost(format!("the setting `{setting}` was on"))).collect()
 }
 
-/// Items of the state.
+/// A full snapshot of the state that backups hold, or the items of it that changed after some entry.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Increment {
     /// The rules. A full snapshot always has them.
@@ -189,9 +190,11 @@ pub struct Increment {
     pub(crate) generations: BTreeMap<Bucket, u64>,
     /// Entries of the catalog; `None` for one that was removed.
     pub catalog: BTreeMap<Name, Option<catalog::Entry>>,
-    /// `None` below state version 4, and where a service of release 0.3.0 has read it.
+    /// The additions of state version 4. `None` below that version, and if a service of release 0.3.0 read the
+    /// increment.
     pub additions: Option<Additions>,
-    /// Goes with the rules. Empty below state version 5, and where a service of an earlier release has read it.
+    /// The suspended and removed clients, which accompany `rules`. Empty below state version 5, and if a service of an
+    /// earlier release read the increment.
     pub clients: ClientStatuses,
 }
 wire_extended!(Increment { 0xff => additions, 0xfe => clients; rules, keys, secrets, secret_metadata, generations, catalog });
@@ -298,7 +301,7 @@ impl Increment {
         self.catalog.extend(later.catalog);
     }
 
-    /// Whether it has something that came with state version 5.
+    /// Whether the increment holds anything that was introduced with state version 5.
     pub(crate) fn needs_third_format(&self) -> bool {
         let mut settings = self.rules.iter().flat_map(|rules| &rules.settings);
         let mut records = self.additions.iter().flat_map(|additions| additions.delegations.keys());
@@ -307,7 +310,7 @@ impl Increment {
             || records.any(|(_, id)| !id.is_of_version_4())
     }
 
-    /// What a reader of a format gets of it. A setting that the format lacks becomes a step of the restore.
+    /// Reduces the increment to what `format` can hold. A setting that the format lacks becomes a step of the restore.
     pub(crate) fn in_format(mut self, format: Format) -> Self {
         if format < Format::Third {
             self.clients = ClientStatuses::default();
@@ -325,7 +328,7 @@ impl Increment {
         self
     }
 
-    /// Its hash.
+    /// The hash of the encoded increment.
     #[must_use]
     pub fn digest(&self) -> Digest {
         tagged_hash("symbolon/increment/v1", &encode(self))

@@ -1,4 +1,4 @@
-//! The journal of changes that a backup must hold, so that a part costs only as much as has changed.
+//! The journal of changes that a backup must hold, so that an incremental part costs only as much as has changed.
 //!
 //! It is derived from the rows that each entry writes, so no command can forget it. It begins with the first session of
 //! a backup service.
@@ -23,12 +23,12 @@ use crate::state::rules::Rules;
 
 /// Changes are kept for this many entries. A service that is further behind writes a full snapshot.
 const ENTRIES_KEPT: u64 = 100_000;
-/// How many more changes an entry may forget than it adds.
+/// How many more expired changes one entry may remove from the journal than it adds.
 const FORGET_PER_ENTRY: usize = 4;
 /// The most changes that a backlog counts.
 const COUNTED: usize = 1_000;
 
-/// A unit of state that a part holds whole or not at all.
+/// A unit of state that an incremental part holds whole or not at all.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Item {
     /// Clients, policies, custodians, revocations, settings, tenants, login roles and mounts.
@@ -38,7 +38,7 @@ pub(crate) enum Item {
     CatalogEntry(Name),
     SecretMetadata(SecretPath),
     Lease(Name, LeaseId),
-    /// A record of an owner.
+    /// A delegation record, by owner and id.
     Delegation(Name, RecordId),
 }
 crate::wire_enum!(Item {
@@ -63,11 +63,11 @@ crate::wire_struct!(Changed { index, item, since_ms });
 /// The extent of the journal.
 #[derive(Clone, Copy)]
 pub(crate) struct Head {
-    /// It has every change after this entry.
+    /// The log index after which the journal has every change.
     pub(crate) complete_after: u64,
     /// The entry up to which a backup holds the state.
     pub(crate) written: u64,
-    /// When that was, in state time.
+    /// The state time of the state that a backup holds.
     written_ms: Option<u64>,
 }
 crate::wire_struct!(Head { complete_after, written, written_ms });
@@ -76,13 +76,13 @@ crate::wire_struct!(Head { complete_after, written, written_ms });
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Backlog {
-    /// How many there are; counting stops at 1,000.
+    /// The number of changes; counting stops at 1,000.
     pub changes: u64,
-    /// The state time of the oldest one.
+    /// The state time of the oldest change.
     pub oldest_ms: Option<u64>,
     /// When the state was last written, in state time.
     pub written_ms: Option<u64>,
-    /// The entry up to which it is written.
+    /// The log index up to which the state is written.
     pub written_index: u64,
 }
 crate::wire_struct!(Backlog { changes, oldest_ms, written_ms, written_index });
@@ -109,7 +109,7 @@ pub(crate) fn head(tables: &impl Tables) -> Result<Option<Head>, StoreFault> {
     read(tables, &schema::journal_head())
 }
 
-/// Starts the journal unless it runs.
+/// Starts the journal, unless it has been started before.
 pub(super) fn start(tables: &mut Transaction<'_>, index: u64) -> Result<(), StoreFault> {
     if head(tables)?.is_none() {
         tables.put(schema::journal_head(), &Head { complete_after: index, written: 0, written_ms: None });
@@ -117,7 +117,7 @@ pub(super) fn start(tables: &mut Transaction<'_>, index: u64) -> Result<(), Stor
     Ok(())
 }
 
-/// Makes services write a full snapshot, after a change that no item stands for.
+/// Makes backup services write a full snapshot, after a change that no [`Item`] represents.
 pub(crate) fn require_full_snapshot(tables: &mut Transaction<'_>, index: u64) -> Result<(), StoreFault> {
     if let Some(head) = head(tables)? {
         tables.put(schema::journal_head(), &Head { complete_after: index, ..head });
@@ -247,8 +247,8 @@ fn item_of(unit: Unit, row: &[u8], value: &[u8]) -> Option<Item> {
     })
 }
 
-/// Whether the current entry includes an existing encryption key. Earlier parts have withheld its secrets, which only a
-/// full snapshot makes up for.
+/// Whether the current entry includes an existing encryption key in backups. Earlier parts have withheld that key's
+/// secrets, so a full snapshot is needed.
 fn includes_older_secrets(tables: &Transaction<'_>) -> Result<bool, StoreFault> {
     for row in tables.written(schema::INCLUSIONS) {
         let Some(Item::Key(id)) = item_of(Unit::Key, &row, &[]) else { continue };

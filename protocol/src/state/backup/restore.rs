@@ -58,11 +58,12 @@ impl_names!(Stage { Importing => "importing", Confirming => "confirming", Finish
 /// The snapshot that a restore works from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Loaded {
-    /// Where it was taken.
+    /// The point in the old cluster's history at which the snapshot was taken.
     pub origin: Origin,
-    /// Its digest.
+    /// The digest of the snapshot.
     pub snapshot: Digest,
-    /// The present attempt. Each has its own epoch, so that no share is replaced after its holder voted for it.
+    /// The epoch of the current attempt. Each attempt has its own, so that no share is replaced after its holder voted
+    /// for it.
     pub epoch: Epoch,
 }
 crate::wire_struct!(Loaded { origin, snapshot, epoch });
@@ -70,13 +71,13 @@ crate::wire_struct!(Loaded { origin, snapshot, epoch });
 /// The restore into this cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoreRecord {
-    /// The digest of the request that began it.
+    /// The digest of the request that began the restore.
     pub id: Digest,
-    /// Its terms.
+    /// The terms on which the restore was begun.
     pub terms: Terms,
-    /// Its stage.
+    /// The stage that the restore has reached.
     pub stage: Stage,
-    /// Its snapshot, once one is loaded.
+    /// The snapshot, once one is loaded.
     pub loaded: Option<Loaded>,
 }
 crate::wire_struct!(RestoreRecord { id, terms, stage, loaded });
@@ -133,7 +134,7 @@ impl Handler for RestoreCommand {
                 tables.put(schema::strict_restore(), &true);
             }
             Self::CloseStep(step) => {
-                // Policies can restrict the lifting of a hold, and permit it to nobody else.
+                // A policy can restrict who lifts a hold, but cannot let a non-administrator do it.
                 if !cx.client.grants.iter().any(|grant| grant.role == Role::Admin) {
                     return refuse(ErrorCode::PermissionDenied, "only an administrator can lift a hold of a restore");
                 }
@@ -229,7 +230,7 @@ impl Handler for RestoreCommand {
     fn read(&self, tables: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
         match self {
             Self::ShowSteps => Ok(encode(&steps::show(tables)?)),
-            // These involve the one-time key of the node.
+            // The node answers these itself, because they involve its one-time key.
             Self::Show | Self::OneTimeKey { .. } | Self::Stage { .. } => cx.not_from_tables(),
             Self::Begin(_)
             | Self::BeginStrict(_)
@@ -298,7 +299,7 @@ fn forget_snapshot(tables: &mut Transaction<'_>) -> Result<(), StoreFault> {
     clear(tables, &store::TABLES)
 }
 
-/// One at a time: decoded, all of them take several times the memory of their rows.
+/// The keys of the loaded snapshot, one at a time: decoded, they take several times the memory of their rows.
 fn saved_keys(tables: &impl Tables) -> impl Iterator<Item = Result<SavedKey, StoreFault>> {
     rows(tables, schema::RESTORED_KEYS).map(|row| Ok(decode(&row?.1)?))
 }
@@ -330,7 +331,7 @@ fn begin(tables: &mut Transaction<'_>, cluster: &ClusterRecord, id: Digest, term
         return refuse(ErrorCode::WrongState, "the roster cannot change once nodes have been given shares");
     }
     forget_snapshot(tables)?;
-    // Other terms leave an open restore strict.
+    // A strict restore that is still open stays strict when it is begun again with other terms.
     if !is_open {
         clear(tables, &[schema::STRICT_RESTORE])?;
     }

@@ -20,9 +20,9 @@ use crate::state::secrets::{SecretRecord, SecretVersion, metadata};
 /// A secret with the ciphertext of each version that it keeps.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SavedSecret {
-    /// Its versions and shares.
+    /// The secret's record, with its versions and the clients that it is shared with.
     pub record: SecretRecord,
-    /// By version.
+    /// The ciphertext of each version.
     pub values: BTreeMap<u32, Ciphertext>,
 }
 crate::wire_struct!(SavedSecret { record, values });
@@ -53,7 +53,7 @@ impl SavedSecrets {
                 saved.retire(&record.path, record.generation);
                 continue;
             }
-            // The format has no lifetimes.
+            // The snapshot format has no lifetimes, so expired versions are saved as disabled.
             record.set_availability(&metadata::expired(tables, &record, time_ms)?, Availability::Disabled, time_ms);
             saved.by_path.insert(record.path.clone(), SavedSecret::of(tables, record)?);
         }

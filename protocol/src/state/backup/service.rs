@@ -38,31 +38,31 @@ const SESSIONS: usize = 64;
 pub enum Changes {
     /// Nothing has changed.
     None,
-    /// A part can hold what has changed.
+    /// An incremental part can hold what has changed.
     Part,
-    /// The journal does not reach back far enough.
+    /// The journal does not reach back far enough, so a full snapshot is needed.
     Full,
     /// The node does not know of the service's last report: it lags, or was rolled back.
     Unreported,
 }
 crate::wire_enum!(Changes { 1 => None, 2 => Part, 3 => Full, 4 => Unreported });
 
-/// Whether a version can be dealt.
+/// Whether, and in which session, a key version can be dealt to the custodians.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Offer {
-    /// It can, in this session.
+    /// The version can be dealt in the given session.
     Dealable {
         /// The session that was asked about, or one that has the key's approvals.
         session: Digest,
         /// The version's certificate.
         certificate: KeyCertificate,
     },
-    /// Its key needs a session of its own.
+    /// The version's key needs a session of its own, with approvals or a second factor.
     NeedsApproval {
-        /// Whether the client's request for one is waiting or was rejected.
+        /// Whether the client's request for that session is waiting or was rejected.
         is_proposed: bool,
     },
-    /// It cannot, for this reason.
+    /// The version cannot be dealt, for the given reason.
     Unavailable(String),
 }
 crate::wire_enum!(Offer {
@@ -77,9 +77,9 @@ crate::wire_enum!(Offer {
 pub struct BackupStatus {
     /// The custodians, the backup files, and a page of keys.
     pub overview: Overview,
-    /// The exposure of each of those keys.
+    /// The exposure of each key in `overview`.
     pub exposures: BTreeMap<Name, Exposure>,
-    /// `None` if no service has ever run.
+    /// The changes that no backup holds yet; `None` if no backup service has ever run.
     pub backlog: Option<Backlog>,
     /// Whether the setting `backup-data-keys` is enabled.
     pub includes_data_keys: bool,

@@ -37,7 +37,7 @@ use crate::state::records::{self, ClientRecord, ClusterRecord, KeyRecord, Schedu
 /// A cluster's genesis and its changes of membership, which prove who its nodes are.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lineage {
-    /// Its hash is the cluster id.
+    /// The genesis file, whose hash is the cluster id.
     pub genesis: Genesis,
     /// The links, from the first one on.
     pub links: Vec<Link>,
@@ -67,7 +67,7 @@ impl Lineage {
 }
 
 impl Origin {
-    /// The head in the tables.
+    /// Reads the latest head of the history from the tables.
     ///
     /// # Errors
     /// [`StoreFault`] when they cannot be read or have no history.
@@ -88,7 +88,8 @@ impl Origin {
     }
 }
 
-/// A version that has a public key. The fields are those of [`VersionRecord`].
+/// A key version in a snapshot. Only versions that have a public key are saved. The fields are those of
+/// [`VersionRecord`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(missing_docs, reason = "documented in `VersionRecord`")]
 pub struct SavedVersion {
@@ -104,7 +105,8 @@ pub struct SavedVersion {
 crate::wire_struct!(SavedVersion { public_key, state, created_ms, expires_ms, reason, ends_ms, grace_ends_ms, uses });
 
 impl SavedVersion {
-    /// Whether a restore brings it back, given enough shares. One that is pending deletion needs state version 3.
+    /// Whether a restore brings this version back, given enough shares. A version that is pending deletion needs state
+    /// version 3, which `has_pending_deletion` indicates.
     #[must_use]
     pub fn is_restorable(&self, has_pending_deletion: bool) -> bool {
         is_kept(self.state) || (has_pending_deletion && self.state == KeyState::Destroying)
@@ -129,21 +131,21 @@ pub const fn is_kept(state: KeyState) -> bool {
     matches!(state, KeyState::Active | KeyState::Suspended | KeyState::Rotated | KeyState::Expired | KeyState::Revoked)
 }
 
-/// A key.
+/// A key in a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SavedKey {
-    /// Its record, without schedules.
+    /// The key's record, without its scheduled actions.
     pub record: KeyRecord,
-    /// Whether it is included in backups.
+    /// Whether the key is included in backups.
     pub included: bool,
-    /// Its versions.
+    /// The key's versions that have a public key.
     pub versions: BTreeMap<KeyVersion, SavedVersion>,
-    /// Encoded only for a key that protects data.
+    /// The key's suspension and minimum version. Encoded only for a key that protects data.
     pub controls: Controls,
 }
 
 impl SavedKey {
-    /// `None` for the log key and for an unknown one. A staged version is left out.
+    /// Reads a key for a snapshot, without any staged version. `None` for the log key and for an unknown key.
     pub(super) fn of(tables: &impl Tables, cluster: &ClusterRecord, id: &KeyId) -> Result<Option<Self>, StoreFault> {
         let record = read::<KeyRecord>(tables, &schema::key_record(id))?;
         let Some(record) = record.filter(|record| record.purpose != Purpose::Checkpoint) else { return Ok(None) };
@@ -184,19 +186,19 @@ impl Wire for SavedKey {
     }
 }
 
-/// A client.
+/// A client in a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SavedClient {
-    /// Its identity, roles and credentials.
+    /// The client's identity, roles and credentials.
     pub record: ClientRecord,
-    /// Its groups.
+    /// The client's groups.
     pub groups: BTreeSet<Name>,
-    /// Its roles for encryption, derivation and secrets.
+    /// The client's roles for encryption, derivation and secrets.
     pub data_grants: BTreeSet<DataGrant>,
 }
 wire_extended!(SavedClient { 0xff => data_grants; record, groups });
 
-/// Keys, clients, rules and secrets.
+/// The keys, clients, rules and secrets of a cluster, as a backup holds them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Snapshot {
     /// The keys, without the log key: a restored cluster has a history of its own.
@@ -209,13 +211,13 @@ pub struct Snapshot {
     pub classes: BTreeMap<KeyClass, ClassRules>,
     /// The custodians in force, if there are any.
     pub custody: Option<Custody>,
-    /// Their public keys, in the same order.
+    /// The custodians' public keys, in the order of `custody`.
     pub custodians: Vec<Custodian>,
     /// The revocation list, also of keys that are not saved.
     pub revocations: Vec<Revocation>,
     /// The public keys that signed checkpoints and revocation lists.
     pub log_keys: Vec<[u8; 32]>,
-    /// The secrets under its keys.
+    /// The secrets under the saved keys.
     pub secrets: SavedSecrets,
     /// Labels and aliases, also of keys that are not saved.
     pub catalog: BTreeMap<Name, catalog::Entry>,
@@ -260,7 +262,7 @@ impl Snapshot {
         for row in rows(tables, schema::CLIENTS) {
             let record: ClientRecord = decode(&row?.1)?;
             let mut data_grants: BTreeSet<_> = read(tables, &schema::data_grants(&record.name))?.unwrap_or_default();
-            // This format is released. The additions of a backup name the owners.
+            // The snapshot format is released and lacks this role. The additions of a backup list the owners instead.
             data_grants.remove(&DataGrant::delegator());
             clients.push(SavedClient {
                 groups: read(tables, &schema::groups(&record.name))?.unwrap_or_default(),
@@ -284,7 +286,7 @@ impl Snapshot {
         })
     }
 
-    /// Its hash.
+    /// The hash of the encoded snapshot.
     #[must_use]
     pub fn digest(&self) -> Digest {
         tagged_hash("symbolon/snapshot/v1", &encode(self))

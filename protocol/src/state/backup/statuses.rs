@@ -29,7 +29,7 @@ impl ClientStatuses {
         let suspended = suspensions::all(tables)?.into_iter().map(|one| (one.client.clone(), one)).collect_map();
         let mut removed = BTreeMap::new();
         for one in removals::all(tables)? {
-            // Otherwise it was registered again, and is saved as a client.
+            // An identity that was registered again is saved as a client instead.
             if tables.get(&schema::client_name(&one.key))?.is_none() {
                 removed.insert(one.key, one);
             }
@@ -41,7 +41,8 @@ impl ClientStatuses {
         self.suspended.is_empty() && self.removed.is_empty()
     }
 
-    /// Stores them, except for the new cluster's own clients: its administrators must be able to finish the restore.
+    /// Stores the suspensions and removals, except for the new cluster's own clients: its administrators must be able
+    /// to finish the restore.
     pub(crate) fn import(&self, tables: &mut Transaction<'_>) -> Result<(), StoreFault> {
         for suspension in self.suspended.values() {
             let name = &suspension.client;

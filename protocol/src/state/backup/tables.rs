@@ -15,31 +15,33 @@ pub(crate) enum Unit {
     SecretMetadata,
     CatalogEntry,
     Lease,
-    /// One record of an owner.
+    /// One delegation record of an owner.
     Delegation,
 }
 
+/// What a restore does with a table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OnRestore {
-    /// Backups hold it, and a restore brings it back.
+    /// Backups hold the table, and a restore brings it back.
     Saved(Unit),
-    /// It changes only together with a saved table, and comes back with that.
+    /// The table changes only together with the given saved table, and comes back with it.
     SavedWith(Table),
     /// An index or a count, which the restore computes again.
     Rebuilt,
-    /// It does not come back, which widens no access for this reason.
+    /// The table does not come back. The reason says why that widens no access.
     Dropped(Reason),
 }
 
+/// Why a restore can drop a table without widening access.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reason {
-    /// It is about the old cluster's nodes, shares, history or backups. The new cluster has its own.
+    /// The table is about the old cluster's nodes, shares, history or backups. The new cluster has its own.
     OfOldCluster,
-    /// Its rows only allow something, which must then be asked for again.
+    /// The table's rows only allow something, which must then be asked for again.
     OnlyAllows,
     /// The restore lists each row as a step that is left to do.
     BecomesSteps,
-    /// It only describes what happened, and no decision reads it.
+    /// The table only describes what happened, and no decision reads it.
     OnlyDescribes,
 }
 
@@ -80,7 +82,7 @@ impl Table {
             Self::SESSIONS | Self::PRINCIPALS | Self::LINEAGES | Self::ENDED_SESSIONS => Dropped(OnlyAllows),
             Self::SESSION_EXPIRIES | Self::SESSION_COUNTS | Self::SESSION_REVOCATION => Dropped(OnlyAllows),
 
-            // That a version was imported is part of its certificate.
+            // A version's certificate already says whether it was imported.
             Self::CEREMONIES | Self::APPOINTMENTS | Self::APPOINTED | Self::IMPORTS => Dropped(OnlyDescribes),
             Self::JUSTIFICATIONS => Dropped(OnlyDescribes),
             // A certificate can be revoked without its record, and revocations are in the catalog.

@@ -63,7 +63,8 @@ impl Tenancy {
         (&self.tenants, &self.subjects, &self.mounts) == (&other.tenants, &other.subjects, &other.mounts)
     }
 
-    /// Stores it at entry `index`. A login role admits nobody until one of its brokers is confirmed.
+    /// Stores the tenants, login roles, subjects and mounts at entry `index`. A login role admits nobody until one of
+    /// its brokers is confirmed.
     pub(crate) fn import(self, tables: &mut Transaction<'_>, index: u64) -> Result<(), Stop> {
         self.tenants.iter().try_for_each(|(tenant, added_ms)| tenants::store(tables, tenant, *added_ms))?;
         for mut record in self.login_roles.into_values() {

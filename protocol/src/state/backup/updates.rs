@@ -21,10 +21,12 @@ use crate::state::handler::Executed;
 pub struct Updater<'a> {
     pub(crate) snapshot: &'a mut Snapshot,
     supplement: Option<&'a mut Supplement>,
-    /// Whether the supplement has all rules of secrets and mounts. That of a backup file of the first format has none.
+    /// Whether the supplement has all rules of secrets and mounts. The supplement of a backup file of the first format
+    /// has none.
     has_secret_rules: bool,
-    /// Whether the cluster is known to have reached state version 3, where a `RemoveClient` may only move a seat. A backup
-    /// file does not record its state version, so in doubt the client is removed.
+    /// Whether the cluster is known to have reached state version 3, where a `RemoveClient` may merely be part of
+    /// changing an administrator's or operator's identity. A backup file does not record its state version, so in doubt
+    /// the client is removed.
     pub(crate) has_movable_seats: bool,
     /// The uploaded pieces of atomic changes of access, by digest.
     pub(crate) pieces: BTreeMap<Digest, Piece>,
@@ -37,7 +39,7 @@ pub struct Updater<'a> {
 }
 
 impl<'a> Updater<'a> {
-    /// Begins with no changes.
+    /// Creates an updater that has applied no changes to `snapshot` yet.
     pub const fn new(snapshot: &'a mut Snapshot) -> Self {
         Self {
             snapshot,
@@ -59,8 +61,8 @@ impl<'a> Updater<'a> {
         Self { supplement: Some(supplement), has_secret_rules, has_movable_seats: has_secret_rules, ..self }
     }
 
-    /// The part of some later rules that can be restored. The larger limit of a secret and its mount counts, so one
-    /// alone would remove versions that the cluster kept.
+    /// The part of a secret's or mount's later rules that can be restored. The larger `max_versions` of a secret and
+    /// its mount counts, so restoring only one of them would remove versions that the cluster kept.
     pub(crate) fn restorable(&mut self, rules: SecretRules) -> SecretRules {
         if self.has_secret_rules || rules.max_versions.is_none() {
             return rules;
@@ -80,7 +82,7 @@ impl<'a> Updater<'a> {
         &self.lost_names
     }
 
-    /// What was changed.
+    /// Returns a one-line description of each change.
     #[must_use]
     pub fn finish(self) -> Vec<String> {
         self.changes
@@ -194,8 +196,9 @@ impl<'a> Updater<'a> {
         }
     }
 
-    /// Follows the suspension of a whole key. Its outcome lists only the current version, which may keep its state. So
-    /// if the command is unknown, as for a scheduled one, every outcome that could be a suspension counts as one.
+    /// Carries over the suspension or resumption of a whole key. The outcome lists only the current version, which may
+    /// keep its state. So if the command is unknown, as for a scheduled one, every outcome that could be a suspension
+    /// counts as one.
     fn follow_suspension(&mut self, key: &KeyId, listed: &[(KeyVersion, KeyState)], command: Option<&Command>) {
         let Some(saved) = self.key(key).filter(|_| key.purpose().protects_data()) else { return };
         let suspended = match (command, listed) {
@@ -214,7 +217,7 @@ impl<'a> Updater<'a> {
         self.changes.push(change);
     }
 
-    /// Follows the states of key versions, whatever changed them.
+    /// Carries over the states of key versions, whatever changed them.
     fn follow_versions(&mut self, outcome: &Outcome, time_ms: u64, command: Option<&Command>) {
         if let Outcome::Activated { key, version, .. } = outcome {
             self.supersede(key, *version);
@@ -268,14 +271,14 @@ impl<'a> Updater<'a> {
         self.report_lost(change);
     }
 
-    /// Reports a change that does not come back, and whose absence allows nothing more.
+    /// Reports a change that is not restored, and whose absence widens no access.
     pub(crate) fn report_lost(&mut self, change: String) {
         if !self.reported.contains(&change) {
             self.report_step(change.clone(), RestoreStep::Lost(format!("after the backup, {change}")));
         }
     }
 
-    /// Reports a change that does not come back, and that may have been a restriction.
+    /// Reports a change that is not restored, and that may have been a restriction.
     pub(crate) fn report_reverted(&mut self, change: String) {
         if !self.reported.contains(&change) {
             self.report_step(change.clone(), RestoreStep::Reverted { subject: RevertedFor::Cluster, what: change });

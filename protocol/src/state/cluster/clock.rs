@@ -64,9 +64,9 @@ impl ClockRecord {
 pub struct TimeView {
     /// State time.
     pub state_ms: u64,
-    /// As in [`ClockRecord`].
+    /// The total length of the unconfirmed gaps in state time, milliseconds.
     pub unconfirmed_ms: u64,
-    /// As in [`ClockRecord`].
+    /// The number of times that the time was set.
     pub sequence: u64,
 }
 crate::wire_struct!(TimeView { state_ms, unconfirmed_ms, sequence });
@@ -88,7 +88,8 @@ pub fn settled_ms(tables: &impl Tables) -> Result<u64, StoreFault> {
     Ok(records::cluster(tables)?.time_ms.saturating_sub(ClockRecord::read(tables)?.unconfirmed_ms))
 }
 
-/// Like [`settled_ms`], while an entry is being applied. That entry may itself end a gap.
+/// State time minus its unconfirmed gaps ([`settled_ms`]), for use while an entry is being applied. That entry may
+/// itself end a gap.
 pub(crate) fn settled_at(tables: &impl Tables, cluster: &ClusterRecord) -> Result<u64, StoreFault> {
     if !Rules::of(cluster.state_version)?.tracks_time {
         return Ok(cluster.time_ms);
@@ -104,7 +105,8 @@ fn gap_ms(before: &ClusterRecord, time_ms: u64) -> u64 {
     if before.started && before.time_ms > 0 && advance_ms > CLOCK_STEP_MS { advance_ms } else { 0 }
 }
 
-/// The state time from which the rest of a stored delay is measured. The entry that ends a gap has not shifted it yet.
+/// The state time from which the rest of a stored delay is measured. It excludes a gap that the current entry ends,
+/// because stored delays have not been shifted by that gap yet.
 pub(crate) fn before_gap_ms(tables: &impl Tables, cluster: &ClusterRecord) -> Result<u64, StoreFault> {
     Ok(cluster.time_ms.saturating_sub(gap_ms(&records::cluster(tables)?, cluster.time_ms)))
 }
@@ -131,8 +133,8 @@ impl Shift {
         Self { from_ms, to_ms, resume_ms: to_ms }
     }
 
-    /// Delays move back by no more than gaps moved them forward. Otherwise, repeated small corrections would run them
-    /// down.
+    /// The shift for setting state time back. Delays move back by no more than gaps moved them forward; otherwise,
+    /// repeated small corrections would run them down.
     fn rewind(from_ms: u64, to_ms: u64, unconfirmed_ms: u64) -> Self {
         Self { from_ms, to_ms, resume_ms: to_ms.max(from_ms.saturating_sub(unconfirmed_ms)) }
     }

@@ -28,7 +28,7 @@ use crate::state::{Stop, refuse};
 pub struct LinkRecord {
     /// The signed request for the change.
     pub request: SignedRequest,
-    /// Its position in the history; written right after its leaf.
+    /// The position of the change in the history; written right after its leaf.
     pub place: Option<Activation>,
     /// Signatures on that head by previous voters and by other members. Collection stops at a barrier quorum of the
     /// previous voters.
@@ -130,9 +130,9 @@ pub fn electorates(tables: &impl Tables, index: u64) -> Result<Vec<Electorate>, 
     Ok(list)
 }
 
-/// The nodes to wait for when all must have seen the entry at `index`: the members right after it, including those that
-/// left later, and all that joined since. This covers every member known to a client that has followed the links up to
-/// that entry or beyond.
+/// The nodes that may hold a lease, and that a barrier for the entry at `index` may therefore have to wait for: the
+/// members right after that entry, including those that left later, and all that joined since. This covers every member
+/// known to a client that has followed the links up to that entry or beyond.
 fn lessees(tables: &impl Tables, index: u64) -> Result<BTreeSet<NodeId>, StoreFault> {
     let version = version_at(tables, index)?;
     let left = departed(tables)?.into_iter().filter(|(_, gone)| gone.version > version).map(|(node, _)| node);

@@ -60,15 +60,15 @@ impl VoterSets {
 /// A node that left.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DepartedRecord {
-    /// Its name.
+    /// The name that the node had.
     pub name: Name,
-    /// Its identity.
+    /// The node's identity key.
     pub key: PublicKey,
-    /// The first membership version without it.
+    /// The first membership version without the node.
     pub version: u64,
-    /// The state time of its removal.
+    /// The state time of the node's removal.
     pub time_ms: u64,
-    /// The number of key versions that still needed its shares then. Their erasure will never be proved.
+    /// The number of key versions that still needed the node's shares when it left. Their erasure will never be proved.
     pub leaked: u64,
 }
 crate::wire_struct!(DepartedRecord { name, key, version, time_ms, leaked });

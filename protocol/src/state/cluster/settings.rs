@@ -54,7 +54,7 @@ impl Handler for SettingsCommand {
 
     fn on_restore(&self, updater: &mut Updater<'_>, _: &Executed<'_>) {
         match self {
-            // Only what tightens is carried over.
+            // A restore carries over only the changes that tighten a setting.
             Self::Change { enable, disable } => {
                 updater.change_supplement(|saved| {
                     saved.settings.extend(enable.iter().filter(|setting| setting.protects()));

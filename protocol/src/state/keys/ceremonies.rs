@@ -17,7 +17,7 @@ use crate::state::handler::Execution;
 use crate::state::records::{self, ClientRecord, VersionRecord};
 use crate::state::{Stop, key_of, refuse};
 
-/// A signed request and the time at which it was ordered.
+/// A signed request, with the state time at which it was committed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Spoken {
     /// The request as it was signed.
@@ -84,7 +84,7 @@ pub(crate) fn check_participants(
     Ok(())
 }
 
-/// A refusal that lists the missing participants or nodes, in its message and in the detail `missing`.
+/// Builds a refusal that lists the missing participants or nodes, in its message and in the detail `missing`.
 pub(crate) fn lacks(code: ErrorCode, what: &str, names: Vec<String>) -> Refusal {
     Refusal::new(code, format!("{what}: {}", names.join(", "))).with("missing", Detail::List(names))
 }

@@ -25,7 +25,7 @@ use crate::state::{Stop, key_of, keys, refuse, secrets};
 pub struct Controls {
     /// Whether every version is refused until the key is resumed.
     pub suspended: bool,
-    /// Earlier versions are refused.
+    /// The lowest version that may be used. Earlier versions are refused.
     pub min_version: KeyVersion,
 }
 crate::wire_struct!(Controls { suspended, min_version });
@@ -51,7 +51,7 @@ impl Controls {
         is_usable && !self.suspended && version.number >= self.min_version
     }
 
-    /// Like [`Self::opens`], but returns the reason for a refusal.
+    /// Checks that a version may be used on existing data ([`Self::opens`]), and says why if it may not.
     pub(crate) fn check_open(self, key: &KeyRecord, version: &VersionRecord) -> Result<(), Refusal> {
         let name = &key.name;
         let number = version.number;
@@ -80,7 +80,7 @@ impl Controls {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ControlsView {
-    /// Its controls.
+    /// The key's suspension and minimum version.
     pub controls: Controls,
     /// How many versions of secrets each key version protects, where there are any.
     pub secrets: BTreeMap<KeyVersion, u64>,
@@ -89,7 +89,8 @@ pub struct ControlsView {
 }
 crate::wire_struct!(ControlsView { controls, secrets, last_used });
 
-/// The view of a key, with the times that the node keeps outside the tables.
+/// Builds the [`ControlsView`] of a key. `last_use` supplies the times of use, which the node keeps outside the
+/// replicated tables.
 ///
 /// # Errors
 /// [`StoreFault`] when a store cannot be read.

@@ -29,16 +29,17 @@ pub fn check_supported(state_version: u32) -> Result<(), Refusal> {
     }
 }
 
-/// Like [`declared`], but `None` under state version 1, which ignores the attribute.
+/// The nodes that a request [declares](declared) absent. Always `None` under state version 1, which ignores the
+/// attribute.
 ///
 /// # Errors
-/// As [`declared`].
+/// `invalid_argument` if the attribute is malformed.
 pub fn absent<A>(state_version: u32, body: &RequestBody<A>) -> Result<Option<BTreeSet<NodeId>>, Refusal> {
     check_supported(state_version).map_or(Ok(None), |()| declared(&body.context))
 }
 
-/// Like [`absent`], for a new key version. Refuses absent nodes for a hybrid key, because healing cannot add a node to
-/// the ML-DSA keys that its public key lists.
+/// The [`absent`] nodes of a request that generates a key version. Refuses absent nodes for a hybrid key, because
+/// healing cannot add a node to the ML-DSA keys that its public key lists.
 pub(crate) fn absent_from_generation<A>(
     state_version: u32,
     body: &RequestBody<A>,
@@ -79,7 +80,7 @@ pub(crate) struct Placement {
 }
 
 impl Placement {
-    /// For a new key version.
+    /// Places a new key version on the roster of `plan`. The absent nodes become awaited.
     pub(crate) fn generated(plan: &RosterPlan, absent: Option<BTreeSet<NodeId>>) -> Result<Self, Stop> {
         let Some(awaited) = absent else { return Ok(Self { plan: plan.clone(), awaited: BTreeSet::new() }) };
         if let Some(node) = awaited.iter().find(|node| !plan.roster.contains(node)) {
@@ -88,8 +89,8 @@ impl Placement {
         Ok(Self { plan: reduced(plan, &awaited)?, awaited })
     }
 
-    /// For the successor of a version. Clients copy its certified roster and name the other members as spares, so an
-    /// awaited node among the spares stays awaited. An explicit roster has no spares.
+    /// Places the successor of the version `before`. Clients copy its certified roster and name the other members as
+    /// spares, so an awaited node among the spares stays awaited. An explicit roster has no spares.
     pub(crate) fn rotated(
         plan: &RosterPlan,
         absent: Option<BTreeSet<NodeId>>,
@@ -103,8 +104,8 @@ impl Placement {
         Ok(placement)
     }
 
-    /// For a resharing. Clients learn who is awaited from a single node, so a lie about it must not gain anybody a
-    /// share.
+    /// Places a resharing of the version `before`. A degraded resharing may not change the threshold or add a holder:
+    /// clients learn who is awaited from a single node, whose lie must not gain anybody a share.
     pub(crate) fn reshared(
         plan: &RosterPlan,
         absent: Option<BTreeSet<NodeId>>,

@@ -12,7 +12,7 @@ use crate::model::lifecycle::KeyState;
 use crate::state::records::{self, ClusterRecord, KeyRecord, VersionRecord};
 use crate::state::{Stop, refuse};
 
-/// A key's rule and the versions that it covers.
+/// Reads a key's rule for signing with earlier versions, and the versions that the rule covers.
 ///
 /// # Errors
 /// [`StoreFault`] when the tables cannot be read.
@@ -20,7 +20,7 @@ pub fn of(tables: &impl Tables, key: &KeyId) -> Result<EarlierVersions, StoreFau
     Ok(read(tables, &schema::earlier_signing(key))?.unwrap_or_default())
 }
 
-/// Whether the key has ever had a rule.
+/// Whether the key has ever had a rule for signing with earlier versions.
 pub(crate) fn had_rule(tables: &impl Tables, key: &KeyId) -> Result<bool, StoreFault> {
     Ok(tables.get(&schema::earlier_signing(key))?.is_some())
 }
@@ -38,7 +38,7 @@ pub fn is_maintained(
     Ok(key.purpose().maintains(state) || is_covered(tables, key, number, state, records::cluster(tables)?.time_ms)?)
 }
 
-/// Whether the rule covers a version in this state at a time.
+/// Whether the key's rule for earlier versions covers a version in `state` at `time_ms`.
 pub(crate) fn is_covered(
     tables: &impl Tables,
     key: &KeyId,
@@ -64,6 +64,7 @@ pub fn covered(tables: &impl Tables, key: &KeyId) -> Result<Vec<VersionRecord>, 
     Ok(covered)
 }
 
+/// Sets or removes a key's rule for signing with earlier versions.
 pub(crate) fn set_rule(
     tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
@@ -89,7 +90,7 @@ pub(crate) fn set_rule(
     Ok(Change::EarlierSigning { key: key.id })
 }
 
-/// Returns the versions that either rule no longer covers.
+/// Replaces the rule for earlier versions, and returns the versions that have lapsed under the old rule or the new one.
 pub(crate) fn replace_rule(
     earlier: &mut EarlierVersions,
     rule: Option<EarlierSigning>,
@@ -102,7 +103,8 @@ pub(crate) fn replace_rule(
     before.into_iter().filter(|number| !earlier.rotated_ms.contains_key(number)).collect()
 }
 
-/// A new version is active, so it would end a suspension, or the wait for a restore's confirmation, for earlier ones too.
+/// Refuses to rotate a suspended or deleted key whose earlier versions still sign. The new version would be active,
+/// which would also end the suspension, or the wait for a restore's confirmation, for the earlier ones.
 pub(super) fn check_rotation(tables: &impl Tables, key: &KeyRecord) -> Result<(), Stop> {
     let state = super::current(tables, key)?.map(|current| current.state);
     let is_suspended = matches!(state, Some(KeyState::Suspended | KeyState::Destroying));
@@ -117,7 +119,7 @@ pub(super) fn check_rotation(tables: &impl Tables, key: &KeyRecord) -> Result<()
     refuse(ErrorCode::WrongState, message)
 }
 
-/// Notes that an active version was rotated, and says whether it keeps signing.
+/// Records that an active version was rotated, and returns whether it keeps signing.
 pub(super) fn on_rotated(
     tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
@@ -134,7 +136,7 @@ pub(super) fn on_rotated(
     Ok(true)
 }
 
-/// State time was set back, so no rotation lies in its future.
+/// Caps a key's recorded rotation times at `time_ms`, after state time was set back.
 pub(crate) fn rewind(tables: &mut Transaction<'_>, key: &KeyId, time_ms: u64) -> Result<(), StoreFault> {
     let mut earlier = of(tables, key)?;
     if earlier.rotated_ms.values().any(|at_ms| *at_ms > time_ms) {
@@ -149,7 +151,8 @@ pub(crate) fn rewind(tables: &mut Transaction<'_>, key: &KeyId, time_ms: u64) ->
 pub(crate) struct EarlierTerms {
     until_ms: u64,
     pub(crate) only_crls: bool,
-    /// Suspension, deletion and an unconfirmed restore show in the current version, and cover the whole key.
+    /// The key's current version. Suspension, deletion and an unconfirmed restore show in its state, and cover the
+    /// whole key.
     current: VersionRecord,
 }
 

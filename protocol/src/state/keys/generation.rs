@@ -118,7 +118,7 @@ pub(super) fn add_version(
     begin_successor(tables, cluster, key, plan, expires_ms, |before| Placement::rotated(plan, absent, before))
 }
 
-/// A scheduled rotation, which keeps the holders and the awaited nodes. Nothing is written when it is refused.
+/// Begins a scheduled rotation, which keeps the holders and the awaited nodes. Writes nothing if it is refused.
 pub(crate) fn renew(
     tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
@@ -188,7 +188,7 @@ fn check_idle(tables: &impl Tables, cluster: &ClusterRecord, key: &KeyRecord) ->
         None => return Ok(()),
         Some(running) if running.ceremony.is_import() => "is being imported",
         Some(running) if running.moved.is_none() => "is being made",
-        // Nobody asked for this one, so it must not make a request fail.
+        // The cluster began this redistribution by itself, so it must not make a client's request fail.
         Some(running) if running.trigger.is_own() && Rules::of(cluster.state_version)?.rotates_during_upkeep => {
             return Ok(());
         }

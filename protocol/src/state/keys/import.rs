@@ -40,12 +40,12 @@ pub struct ImportRecord {
     pub importer: PublicKey,
     /// The public key that the shares must have.
     pub public_key: VerifyingKey,
-    /// See [`ImportCommand::Begin`].
+    /// The token that the importer gave in [`ImportCommand::Begin`].
     pub token: Digest,
 }
 crate::wire_struct!(ImportRecord { importer, public_key, token });
 
-/// What an imported version signs to prove the import. It is valid as no type of payload.
+/// The message that an imported version signs to prove the import. It is not a valid payload of any type.
 #[must_use]
 pub fn proof_message(cluster: &ClusterId, key: &KeyId, version: KeyVersion) -> Vec<u8> {
     [b"symbolon key import v1\0".as_slice(), &joined!(cluster, key, version)].concat()
@@ -113,7 +113,8 @@ fn begin(tables: &mut Transaction<'_>, cx: &Execution<'_>, record: &ImportRecord
     if cx.body().purpose != Purpose::Sign {
         return refuse(ErrorCode::InvalidArgument, "the key that signs the history cannot be imported");
     }
-    // The marker leaves too little of the request's digest to rule out a collision that one client has searched for.
+    // The import marker in a key id leaves too little of the request's digest to rule out a collision that a client has
+    // searched for.
     if tables.get(&schema::key_record(&id))?.is_some() {
         return refuse(ErrorCode::AlreadyExists, "a key with this id exists");
     }
@@ -163,8 +164,8 @@ fn check_room(tables: &impl Tables) -> Result<(), Stop> {
     refuse(ErrorCode::TooLarge, format!("{} imports are waiting for their shares already", limits::PENDING_IMPORTS))
 }
 
-/// Cancels the requester's own pending import of a key. Another client's needs a `Cancel`, which policies judge by
-/// that key's class and tags.
+/// Cancels the requester's own pending import of a key. Another client's import needs a `Cancel`, which policies judge
+/// by that key's class and tags.
 fn supersede(tables: &mut Transaction<'_>, cx: &Execution<'_>, key: &KeyRecord) -> Result<(), Stop> {
     let is_own = split_stop(begun_by(tables, &cx.client.key, Some(key.id), key.latest))?.is_ok();
     if is_own && pending(tables, &key.id, key.latest)?.is_some() {

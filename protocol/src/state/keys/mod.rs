@@ -32,6 +32,7 @@ use crate::model::change::Change;
 use crate::model::lifecycle::{Event, KeyState, Verdict, decide};
 use crate::model::roster::RosterPlan;
 
+/// Checks that every node of a plan's roster and spares is a member of the cluster.
 pub(crate) fn check_members(tables: &impl Tables, plan: &RosterPlan) -> Result<(), Stop> {
     for node in plan.roster.iter().chain(&plan.spares) {
         if read::<Member>(tables, &schema::member(*node))?.is_none() {
@@ -128,6 +129,7 @@ pub(crate) fn check_confirmation(name: &Name, confirm: &Name) -> Result<(), Stop
     refuse(ErrorCode::InvalidArgument, message)
 }
 
+/// The versions of a key that a selector names. Refuses if there are none.
 pub(crate) fn select(
     tables: &impl Tables,
     key: &KeyRecord,
@@ -154,6 +156,7 @@ pub(crate) fn select(
     }
 }
 
+/// Applies a lifecycle event to one version, and stores the version.
 fn change_version(
     tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,

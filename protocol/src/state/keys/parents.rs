@@ -9,8 +9,8 @@ use crate::model::deletion::is_child_name;
 use crate::state::records::{self, KeyRecord};
 use crate::state::{Stop, refuse};
 
-/// The parent that a new child of `key` records. The right to create it must not take other names, so its name follows
-/// from that of `key`, or of the parent of `key`.
+/// The parent to record for a new child of `key`. The child's name must derive from the name of `key` or of `key`'s
+/// parent, so that the right to create a child cannot be used to claim other names.
 pub(super) fn for_child(tables: &impl Tables, child: &Name, key: &KeyRecord) -> Result<KeyId, Stop> {
     let parent = key.parent.unwrap_or(key.id);
     let fits = is_child_name(child, &key.name) || is_child_name(child, &name(tables, &parent, &key.name)?);
@@ -20,7 +20,8 @@ pub(super) fn for_child(tables: &impl Tables, child: &Name, key: &KeyRecord) -> 
     refuse(ErrorCode::InvalidArgument, format!("`{child}` cannot be a successor or companion of key `{}`", key.name))
 }
 
-/// The name of a child's parent. A restore brings no destroyed key back, and the name is then taken from the child's.
+/// The name of a child's parent. A restore brings back no destroyed key, so the name of a missing parent is derived
+/// from the child's name.
 pub(crate) fn name(tables: &impl Tables, parent: &KeyId, child: &Name) -> Result<Name, StoreFault> {
     if let Some(parent) = read::<KeyRecord>(tables, &schema::key_record(parent))? {
         return Ok(parent.name);

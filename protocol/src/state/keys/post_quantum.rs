@@ -17,7 +17,7 @@ use crate::state::shares::share_records::leaked_holders;
 use crate::state::{Stop, refuse};
 
 impl ClusterRecord {
-    /// Whether its state version has post-quantum key versions.
+    /// Whether the cluster's state version supports post-quantum key versions.
     #[must_use]
     pub fn has_post_quantum(&self) -> bool {
         Rules::of(self.state_version).is_ok_and(|rules| rules.has_post_quantum)
@@ -36,7 +36,8 @@ pub(crate) fn require(tables: &mut Transaction<'_>, key: &KeyId) -> Result<(), R
     Ok(())
 }
 
-/// Follows the cluster's setting, and the key that a new key succeeds or accompanies.
+/// Makes a key post-quantum if the cluster's setting requires it, or if the key that it succeeds or accompanies is
+/// post-quantum.
 pub(super) fn inherit(tables: &mut Transaction<'_>, key: &KeyId, parent: Option<KeyId>) -> Result<(), Stop> {
     let parent_requires = parent.map_or(Ok(false), |parent| is_required(tables, &parent))?;
     if key.purpose().can_be_post_quantum() && (parent_requires || settings::is_enabled(tables, Setting::PostQuantum)?) {
@@ -57,8 +58,8 @@ fn former_holders(tables: &impl Tables, core: &CertificateCore) -> Result<BTreeS
     Ok(read(tables, &schema::former_prf_holders(&core.key, core.version))?.unwrap_or_default())
 }
 
-/// Remembers a node that has proved an erasure and is no holder any more. If it turns out to be compromised, its proof
-/// was worthless.
+/// Records a former holder of a post-quantum version that has proved erasure. If that node is later removed as lost,
+/// its proof is worthless and the version counts as exposed.
 pub(crate) fn note_erasure(
     tables: &mut Transaction<'_>,
     version: &VersionRecord,
@@ -74,8 +75,10 @@ pub(crate) fn note_erasure(
     Ok(())
 }
 
-/// If a lost node may know the PRF key of a version, the former members that may: those that left without proving its erasure,
-/// and those that held it once and were removed as lost. The nodes of a cluster that the version was restored from are not listed.
+/// The former members that may know a version's PRF key: those that left without proving its erasure, and those that
+/// held it once and were removed as lost. `None` if the version is not exposed.
+///
+/// The nodes of a cluster that the version was restored from are not listed, so the set may be empty.
 ///
 /// # Errors
 /// [`StoreFault`] when the tables cannot be read.
@@ -89,7 +92,7 @@ pub fn exposed_to(tables: &impl Tables, version: &VersionRecord) -> Result<Optio
     Ok(is_exposed.then_some(nodes))
 }
 
-/// What [`exposed_to`] says about the versions of a key.
+/// The exposed versions of a key, each with the nodes that [`exposed_to`] reports.
 pub(crate) fn exposed_versions(
     tables: &impl Tables,
     key: &KeyId,

@@ -35,7 +35,7 @@ const PRINCIPAL_KEPT_MS: u64 = 90 * 24 * 3_600_000;
 /// An action that is scheduled for a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Scheduled {
-    /// Its number, which is never reused for this key.
+    /// The action's number, which is never reused for this key.
     pub number: u32,
     /// The requested time of execution, in state time, milliseconds since 1970.
     pub at_ms: u64,
@@ -43,13 +43,13 @@ pub struct Scheduled {
     pub due_ms: u64,
     /// The action.
     pub planned: Planned,
-    /// The versions that it applies to.
+    /// The versions that the action applies to.
     pub version: VersionSelector,
-    /// The identity of the client that scheduled it.
+    /// The identity of the client that scheduled the action.
     pub client: PublicKey,
     /// The attributes of the request, which policies can test.
     pub context: BTreeMap<String, String>,
-    /// The approvals that it required and obtained when it was scheduled.
+    /// The approvals that the action required and obtained when it was scheduled.
     pub approvals: BTreeSet<Approval>,
     /// The second factor that confirmed the request. It counts only while the client still has that credential.
     pub factor: Option<PublicKey>,
@@ -57,7 +57,7 @@ pub struct Scheduled {
 crate::wire_struct!(Scheduled { number, at_ms, due_ms, planned, version, client, context, approvals, factor });
 
 impl Scheduled {
-    /// Whether its one-day retry period is over.
+    /// Whether the action's one-day retry period is over.
     const fn is_late(&self, now_ms: u64) -> bool {
         now_ms.saturating_sub(self.at_ms) >= limits::SCHEDULE_PATIENCE_MS
     }
@@ -181,7 +181,8 @@ pub(crate) fn execute_due(
     let Some(scheduled) = scheduled.filter(|scheduled| scheduled.due_ms <= cluster.time_ms) else {
         return refuse(ErrorCode::WrongState, "no such action is due");
     };
-    // An action that is due only through a gap in state time, which may be a wrong clock, neither destroys nor lapses.
+    // A gap in state time may be a wrong clock. An action that is due only because of a gap therefore neither destroys
+    // a key nor lapses.
     let early_ms = scheduled.at_ms.saturating_sub(clock::settled_at(tables, cluster)?);
     let result = match scheduled.planned {
         Planned::Destroy { .. } if early_ms > 0 => {
@@ -207,7 +208,7 @@ pub(crate) fn execute_due(
             tables.put(schema::appointed(id, *version), &number);
             Some(rotations::retry_delay_ms(tables, &key)?)
         }
-        // So does a refresh until it commits, but only during the retry period.
+        // A refresh stays on the list until it commits, but only during the retry period.
         Outcome::Redistributing { version, .. } if !scheduled.is_late(cluster.time_ms) => {
             // The attempt that begins has not failed yet.
             let failed = upkeep::failed_attempts(&upkeep::version(tables, id, *version)?);
@@ -232,14 +233,14 @@ pub(crate) fn execute_due(
     Ok(outcome)
 }
 
-/// Called when a version becomes active. Completes every scheduled rotation that was due when the version was created,
-/// whoever started the generation.
+/// Completes every scheduled rotation that was due when `version` was created, whoever started the generation. Call it
+/// when the version becomes active.
 pub(crate) fn complete_rotations(tables: &mut Transaction<'_>, key: &mut KeyRecord, version: &VersionRecord) {
     finish(tables, key, |scheduled| scheduled.planned == Planned::Rotate && scheduled.at_ms <= version.created_ms);
 }
 
-/// Called when a redistribution commits. Completes every scheduled refresh of that version that was due at `begun_ms`,
-/// whoever started the redistribution.
+/// Completes every scheduled refresh of version `of` that was due at `begun_ms`, whoever started the redistribution.
+/// Call it when the redistribution commits.
 pub(crate) fn complete_refreshes(tables: &mut Transaction<'_>, key: &mut KeyRecord, of: KeyVersion, begun_ms: u64) {
     let is_current = key.current == Some(of);
     let is_selected = |selector| if let VersionSelector::Number(number) = selector { number == of } else { is_current };

@@ -19,8 +19,8 @@ use crate::state::records::{ClusterRecord, KeyRecord, VersionRecord};
 use crate::state::shares::{redistributions, upkeep};
 use crate::state::{Stop, key_of};
 
-/// What to do about a backup that waits for an approval. The group of the built-in rule is easily taken for the holders of
-/// backups.
+/// Advice for an operator whose backup waits for an approval. It explains the approver group `custodians`, which is
+/// easily confused with the custodians of backups.
 #[must_use]
 pub fn approval_advice(awaited: &AwaitedApproval) -> String {
     let approve = format!("a client of that group runs `symbolon approval approve {}`", awaited.proposal);
@@ -55,7 +55,7 @@ pub(crate) fn stage_or_activate(
     activate(tables, cluster, key, version)
 }
 
-/// Makes a key's staged version the current one. `None` if it has none.
+/// Makes a key's staged version the current one. Returns `None` if the key has no staged version.
 pub(crate) fn promote(
     tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
@@ -124,7 +124,8 @@ pub(crate) fn no_active_version(tables: &impl Tables, key: &KeyRecord) -> Result
     Ok(version(tables, &key.id)?.map_or_else(plain, |number| refusal(&key.name, number)))
 }
 
-/// Names the staged successor as the cause if the current version has expired by `time_ms`.
+/// Refuses if the current version is out of use at `time_ms` while its successor is staged, naming the staging as the
+/// cause.
 pub(crate) fn check_successor(
     tables: &impl Tables,
     key: &KeyRecord,

@@ -95,9 +95,10 @@ pub(crate) struct Rules {
     pub(crate) has_signing_options: bool,
     /// Whether a key version can have a PRF key.
     pub(crate) has_post_quantum: bool,
-    /// Whether a key can be imported, and then signs the proof of that for its importer. Only so can there be RSA keys.
+    /// Whether a key can be imported, and then signs a proof of the import for its importer. RSA keys exist only by
+    /// import.
     pub(crate) has_import: bool,
-    /// Whether a client cannot leave its tenant while one of its rights reaches beyond it.
+    /// Whether a client is barred from leaving its tenant while one of its rights reaches beyond that tenant.
     pub(crate) guards_tenant_exit: bool,
     /// Whether the proposals that would give rights end when their client or login role is removed or changed.
     pub(crate) expires_proposed_grants: bool,
@@ -113,9 +114,10 @@ pub(crate) struct Rules {
     pub(crate) has_atomic_changes: bool,
     /// Whether backups have their additions, such as leases, and a restore records the steps that it leaves to do.
     pub(crate) has_restore_steps: bool,
-    /// Whether a version's refresh is due from the entry that restores it, so that no single entry rewrites all versions.
+    /// Whether a version's refresh is due from the entry that restores it, so that no single entry rewrites all
+    /// versions.
     pub(crate) has_refresh_on_restore: bool,
-    /// Whether a client can subdivide its rights.
+    /// Whether a client can delegate part of its rights to sessions.
     pub(crate) has_delegation: bool,
     /// Whether a PKI mount can store the certificates that it issues.
     pub(crate) has_stored_certificates: bool,
@@ -127,11 +129,12 @@ pub(crate) struct Rules {
     pub(crate) lets_sessions_withdraw: bool,
     /// Whether an auth mount's accessor is recorded, and a delegated session has a lineage.
     pub(crate) has_entities: bool,
-    /// Whether a mount is kept by every version of a secret that can be recovered, and not only by a current one.
+    /// Whether any recoverable version of a secret prevents the removal of its mount, and not only a current version.
     pub(crate) keeps_recoverable_secrets: bool,
     /// Whether a mount can lie inside a default mount that is not recorded.
     pub(crate) has_nested_mounts: bool,
-    /// Whether a secret's labels may be as large as Vault's, and a request that changes them as large as one that stores a secret.
+    /// Whether a secret's labels may be as large as Vault's, and a request that changes them as large as one that
+    /// stores a secret.
     pub(crate) has_large_labels: bool,
 }
 

@@ -6,19 +6,20 @@ use crate::base::wire::decode;
 use crate::format::schema::replicated as schema;
 use crate::state::Viewer;
 
-/// Entries on one page.
+/// The number of entries on one page.
 const PAGE: usize = 1_000;
-/// Rows that are read at a time. Those after the first in a subfolder are wasted.
+/// The number of rows read in one scan. Rows after the first in a subfolder are wasted.
 const ROWS: usize = 8;
-/// Sorts after every character of a path.
+/// A character that sorts after every character allowed in a path.
 const LAST_CHARACTER: char = '~';
 
-/// The entries of a folder that a client may see. A subfolder is one if the client may see a secret in it.
+/// One page of the entries of a folder that a client may see. A subfolder is listed if the client may see a secret in
+/// it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FolderPage {
-    /// Whole paths, in order. That of a subfolder ends with a slash.
+    /// The full paths of the entries, in order. A subfolder's path ends with a slash.
     pub entries: Vec<String>,
-    /// Whether more may follow the last one.
+    /// Whether more entries may follow this page.
     pub has_more: bool,
 }
 crate::wire_struct!(FolderPage { entries, has_more });

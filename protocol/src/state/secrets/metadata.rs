@@ -18,13 +18,14 @@ use crate::state::{Stop, leases, mounts, refuse};
 /// detail of the refusal of a write that lacks it.
 pub const CHECK_AND_SET: &str = "check-and-set";
 
-/// What a path has beside its secret. Deleting the whole secret removes it. Times are state time.
+/// The rules, labels and expiries stored at a secret's path. Deleting the whole secret removes them. Times are state
+/// time.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SecretMetadata {
-    /// Its own rules.
+    /// The path's own rules, without those of its mount.
     pub rules: SecretRules,
-    /// What clients say about it. Labels are not encrypted, and the cluster acts on none.
+    /// Labels that clients attached to the secret. They are not encrypted, and the cluster acts on none.
     pub labels: BTreeMap<String, String>,
     /// When the versions that have a lifetime stop being served.
     pub expiries: BTreeMap<u32, u64>,
@@ -42,15 +43,15 @@ impl SecretMetadata {
     }
 }
 
-/// All that the cluster has at a path.
+/// Everything that the cluster stores at a secret's path, except the values.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SecretDetails {
     /// The secret, if a version was written.
     pub record: Option<SecretRecord>,
-    /// Its metadata, if it has any.
+    /// The path's metadata, if it has any.
     pub metadata: Option<SecretMetadata>,
-    /// Its rules together with those of its mount.
+    /// The rules in force: the path's own, combined with those of its mount.
     pub rules: SecretRules,
 }
 crate::wire_struct!(SecretDetails { record, metadata, rules });
@@ -116,14 +117,15 @@ pub(super) fn change(
     store::check_quota(tables)
 }
 
-/// The versions of a secret that have expired, and are not closed otherwise.
+/// The versions of a secret that have expired, and are not also disabled or destroyed.
 pub(crate) fn expired(tables: &impl Tables, record: &SecretRecord, time_ms: u64) -> Result<BTreeSet<u32>, StoreFault> {
     let expiries = of(tables, &record.path)?.unwrap_or_default().expiries.into_iter();
     let is_open = |number: &u32| record.versions.contains_key(number) && !record.closed.contains_key(number);
     Ok(expiries.filter(|(number, at_ms)| *at_ms <= time_ms && is_open(number)).map(|(number, _)| number).collect())
 }
 
-/// When state time is set back, lifetimes keep what remains of them, and those that had ended stay ended.
+/// Moves expiries back when state time is set back. Lifetimes keep what remains of them, and those that had ended stay
+/// ended.
 pub(crate) fn rewind(tables: &mut Transaction<'_>, from_ms: u64, to_ms: u64) -> Result<(), StoreFault> {
     for (path, mut metadata) in all(tables)?.into_iter().filter(|(_, metadata)| !metadata.expiries.is_empty()) {
         for at_ms in metadata.expiries.values_mut() {
@@ -150,7 +152,7 @@ pub(crate) fn import(tables: &mut Transaction<'_>, path: &SecretPath, metadata: 
     Ok(store::set(tables, schema::secret_metadata(path), Some(metadata))?)
 }
 
-/// Returns whether there was any.
+/// Removes the metadata at a path, and returns whether there was any.
 pub(super) fn remove(tables: &mut Transaction<'_>, path: &SecretPath) -> Result<bool, StoreFault> {
     let exists = of(tables, path)?.is_some();
     if exists {

@@ -45,9 +45,9 @@ pub const CONFLICT: &str = "conflict";
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SecretRecord {
-    /// Its path.
+    /// The secret's path.
     pub path: SecretPath,
-    /// Differs from that of every secret that had this path before.
+    /// A number that distinguishes this secret from every earlier secret at the same path.
     pub generation: u64,
     /// The version that readers get.
     pub current: u32,
@@ -55,7 +55,7 @@ pub struct SecretRecord {
     pub latest: u32,
     /// The versions that are kept.
     pub versions: BTreeMap<u32, SecretVersion>,
-    /// The clients that it is shared with, each until a time in milliseconds since 1970.
+    /// The clients that the secret is shared with, each until a time in milliseconds since 1970.
     pub shares: BTreeMap<PublicKey, u64>,
     /// The kept versions that are not enabled, each since a state time.
     pub closed: BTreeMap<u32, (Availability, u64)>,
@@ -66,17 +66,17 @@ wire_extended!(SecretRecord { 0xff => closed; path, generation, current, latest,
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SecretVersion {
-    /// The key that protects it.
+    /// The key that protects this version.
     pub key: KeyId,
-    /// The version of that key.
+    /// The key version that protects this version of the secret.
     pub key_version: KeyVersion,
-    /// The length of its value, bytes.
+    /// The length of the plaintext value, in bytes.
     pub length: u32,
-    /// When it was written, state time.
+    /// The state time at which the version was written.
     pub created_ms: u64,
-    /// The identity of its writer.
+    /// The identity of the client that wrote the version.
     pub created_by: PublicKey,
-    /// Its grace period in state time: when it was replaced, and when readers stop getting it.
+    /// The version's grace period in state time: when it was replaced, and when readers stop getting it.
     pub grace: Option<(u64, u64)>,
 }
 crate::wire_struct!(SecretVersion { key, key_version, length, created_ms, created_by, grace });
@@ -109,7 +109,7 @@ impl SecretRecord {
         version == self.latest || (is_highest_kept && self.latest.saturating_sub(version) >= gap::SHORTEST_GAP)
     }
 
-    /// The id of one of its versions.
+    /// The id of a version of this secret.
     #[must_use]
     pub fn id(&self, version: u32) -> SecretId {
         SecretId { path: self.path.clone(), generation: self.generation, version }
@@ -225,8 +225,8 @@ pub(crate) fn header_to_read(
     Ok((value(tables, &secret.path, secret.version)?.header, record.is_served(secret.version, time_ms)))
 }
 
-/// The next time after `time_ms` at which a secret's access changes without an entry: a grace period begins or ends, a share
-/// ends, or a version expires.
+/// The next time after `time_ms` at which a secret's access changes without an entry: a grace period begins or ends, a
+/// share ends, or a version expires.
 pub(crate) fn next_change_ms(tables: &impl Tables, path: &SecretPath, time_ms: u64) -> Result<Option<u64>, Stop> {
     let record = existing(tables, path)?;
     let metadata = metadata::of(tables, path)?.unwrap_or_default();

@@ -18,7 +18,8 @@ impl Updater<'_> {
         }
     }
 
-    /// Returns what happened, unless the snapshot is not affected.
+    /// Applies a command to the secrets of the snapshot. Returns a description of the change, or `None` if the snapshot
+    /// is not affected.
     fn change_secret(&mut self, command: &SecretCommand, cx: &Executed<'_>) -> Option<&'static str> {
         let time_ms = cx.time_ms;
         match command {
@@ -45,7 +46,7 @@ impl Updater<'_> {
                 self.snapshot.secrets.remove(path).map(|()| "was deleted")
             }
             SecretCommand::ChangeMetadata { path, rules, .. } | SecretCommand::ChangeMetadataIf { path, rules, .. } => {
-                // Later writes are replayed under them.
+                // Later writes are replayed under the new rules.
                 if let Some(rules) = rules.map(|rules| self.restorable(rules)) {
                     self.change_supplement(|saved| {
                         saved.secret_metadata.entry(path.clone()).or_default().rules = rules
@@ -106,8 +107,8 @@ impl Updater<'_> {
         })
     }
 
-    /// Replays a rewrap. One to a lost version of the same key is skipped, so that the value stays readable. One to
-    /// another key is always applied, because that key's policies may be stricter.
+    /// Replays a rewrap. A rewrap to a lost version of the same key is skipped, so that the value stays readable. A
+    /// rewrap to another key is always applied, because that key's policies may be stricter.
     fn rewrap(&mut self, secret: &SecretId, header: Header) -> Option<&'static str> {
         let is_restorable = self.version(&header.key, header.version).is_some_and(|saved| is_kept(saved.state));
         let Some(saved) = self.snapshot.secrets.by_path.get_mut(&secret.path) else {

@@ -41,7 +41,7 @@ pub(crate) fn count(tables: &impl Tables, key: &KeyId, version: KeyVersion) -> R
     counter(tables, &schema::secret_count(key, version))
 }
 
-/// Like [`count`], for every key version that protects any.
+/// The number of versions of secrets that each key version protects, where that is not zero.
 pub(crate) fn counts(tables: &impl Tables) -> Result<BTreeMap<(KeyId, KeyVersion), u64>, StoreFault> {
     counters(tables, schema::SECRET_COUNTS)
 }
@@ -64,7 +64,8 @@ pub(crate) fn generations(tables: &impl Tables) -> Result<BTreeMap<Bucket, u64>,
     counters(tables, schema::SECRET_GENERATIONS)
 }
 
-/// Paths share 65,536 counters of deletions, so that no generation repeats and deleted paths leave nothing behind.
+/// The deletion counter that a path uses. All paths share 65,536 counters, so that no generation repeats and deleted
+/// paths leave nothing behind.
 pub(crate) fn bucket(path: &SecretPath) -> Bucket {
     let [a, b, ..] = *tagged_hash("symbolon/secret-generation/v1", path.as_str().as_bytes()).as_bytes();
     [a, b]

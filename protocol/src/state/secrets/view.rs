@@ -19,18 +19,18 @@ use crate::state::records::{self, KeyRecord};
 use crate::state::view::{KeyView, key_view};
 use crate::state::{Stop, Viewer, refuse, split_stop};
 
-/// Secrets on one page.
+/// The number of secrets on one page.
 const PAGE: usize = 200;
 
 /// A secret with the names of the keys and clients that it mentions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SecretView {
-    /// Its versions and shares.
+    /// The secret's record, with its versions and the clients that it is shared with.
     pub record: SecretRecord,
-    /// The keys.
+    /// The names of the keys that protect the secret's versions.
     pub keys: BTreeMap<KeyId, Name>,
-    /// The clients that are still registered.
+    /// The names of the secret's writers and of the clients it is shared with, if they are still registered.
     pub clients: BTreeMap<PublicKey, Name>,
 }
 crate::wire_struct!(SecretView { record, keys, clients });
@@ -50,9 +50,9 @@ crate::wire_struct!(SecretPage { secrets, next });
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SealedSecret {
-    /// The version.
+    /// The path, generation and number of the version.
     pub id: SecretId,
-    /// Its value.
+    /// The encrypted value.
     pub ciphertext: Ciphertext,
 }
 crate::wire_struct!(SealedSecret { id, ciphertext });
@@ -61,7 +61,7 @@ crate::wire_struct!(SealedSecret { id, ciphertext });
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct NextSecret {
-    /// Its id.
+    /// The id that the next version gets.
     pub id: SecretId,
     /// The key, with its current version only.
     pub key: KeyView,

@@ -92,6 +92,7 @@ pub(crate) fn identities(tables: &impl Tables, nodes: &[NodeId]) -> Result<BTree
     Ok(keys)
 }
 
+/// The running operation whose current attempt has `epoch`. Refuses if there is none, or if it is still queued.
 pub(crate) fn running(tables: &impl Tables, operation: &OperationId, epoch: Epoch) -> Result<OperationRecord, Stop> {
     let record = read::<OperationRecord>(tables, &schema::operation(operation))?;
     record
@@ -99,6 +100,7 @@ pub(crate) fn running(tables: &impl Tables, operation: &OperationId, epoch: Epoc
         .ok_or_else(|| Refusal::new(ErrorCode::WrongState, "the vote is for an attempt that is not running").into())
 }
 
+/// Records a READY vote in a generation. Commits once all holders agree, and ends the attempt once they cannot.
 fn take_ready(
     tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,

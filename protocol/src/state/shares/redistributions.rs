@@ -27,8 +27,10 @@ use crate::state::{Stop, key_of, operation_id, refuse, shares};
 /// which is still below the threshold.
 pub const ACTIVATED: &str = "activated";
 
-/// The target of a redistribution and its trigger. Nodes cannot name the absent ones, or they could exclude each other:
-/// that list comes from a client that may manage the key, or from the state.
+/// The target of a redistribution, and its trigger.
+///
+/// The list of absent nodes comes from a client that may manage the key, or from the state. Nodes cannot supply it, or
+/// they could exclude each other.
 pub(crate) struct RedistributionPlan<'a> {
     pub(crate) trigger: Trigger,
     pub(crate) roster: Vec<NodeId>,
@@ -39,7 +41,7 @@ pub(crate) struct RedistributionPlan<'a> {
 }
 
 impl<'a> RedistributionPlan<'a> {
-    /// New shares for the same roster. An awaited node that asks for a share joins it.
+    /// Plans new shares for the same roster. An awaited node that asks for a share joins the roster.
     pub(crate) fn refresh(trigger: Trigger, version: &VersionRecord, absent: &'a [NodeId]) -> Self {
         let (joining, awaited): (Vec<_>, _) = version.awaited().partition(|node| trigger == Trigger::Need(*node));
         let roster = [version.roster.clone(), joining].concat();

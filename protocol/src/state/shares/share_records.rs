@@ -18,7 +18,7 @@ pub enum Trigger {
     Reshare,
     /// An automatic refresh is due.
     Schedule,
-    /// This node reported that it has no usable share.
+    /// The given node reported that it has no usable share.
     Need(NodeId),
 }
 crate::wire_enum!(Trigger { 1 => Generate, 2 => Refresh, 3 => Reshare, 4 => Schedule, 5 => Need(node) });
@@ -34,15 +34,15 @@ impl Trigger {
 /// How an attempt ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AttemptRecord {
-    /// Why its operation ran.
+    /// Why the attempt's operation ran.
     pub trigger: Trigger,
-    /// Its epoch.
+    /// The epoch that the attempt was to create.
     pub epoch: Epoch,
-    /// Its roster.
+    /// The roster of the attempt.
     pub roster: Vec<NodeId>,
-    /// Its threshold.
+    /// The threshold of the attempt.
     pub threshold: Threshold,
-    /// State time of its end.
+    /// The state time at which the attempt ended.
     pub ended_ms: u64,
     /// Why the attempt failed; `None` if it committed.
     pub fault: Option<FaultKind>,
@@ -69,7 +69,7 @@ const FALSE_PROOFS: usize = 1;
 /// because they are shares of the same key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShareSet {
-    /// Their epoch.
+    /// The epoch of the shares.
     pub epoch: Epoch,
     /// The nodes that have, or may have, a share.
     pub holders: Vec<NodeId>,
@@ -99,7 +99,7 @@ impl ShareSet {
     }
 }
 
-/// Those of the nodes that have `left` the cluster that never proved the erasure of a share in these sets.
+/// The nodes that have `left` the cluster without proving the erasure of a share in `sets`.
 pub(crate) fn leaked_holders(sets: &[ShareSet], left: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     sets.iter().flat_map(ShareSet::owing).filter(|node| left.contains(node)).collect()
 }
@@ -107,7 +107,7 @@ pub(crate) fn leaked_holders(sets: &[ShareSet], left: &BTreeSet<NodeId>) -> BTre
 /// A share operation that is not finished.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OperationRecord {
-    /// Why it runs.
+    /// Why the operation runs.
     pub trigger: Trigger,
     /// The current attempt.
     pub ceremony: Ceremony,
@@ -139,7 +139,7 @@ impl OperationRecord {
     }
 }
 
-/// The source epoch and the progress of a redistribution attempt.
+/// The state of a redistribution (refresh, resharing or healing) attempt: its source epoch and its progress.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Moved {
     /// The epoch whose shares are redistributed.

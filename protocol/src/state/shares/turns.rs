@@ -1,6 +1,6 @@
 //! The queue of share operations. At most [`limits::REDISTRIBUTIONS_AT_ONCE`] redistributions run at once, and the
 //! others wait in order of their start time. An attempt's timeout starts only when it leaves the queue, so waiting
-//! never makes it expire. Fewer of them may be of RSA keys, which wait behind all others.
+//! never makes it expire. Redistributions of RSA keys have a lower limit, and wait behind all others.
 //!
 //! Generations are never queued, because a new key is unusable until its generation ends. Imports wait for a client,
 //! so they take no room from other operations.
@@ -18,12 +18,13 @@ use crate::state::records::{ClusterRecord, OperationRecord, Trigger};
 const GENERATING: u64 = 0;
 /// Rank of a running redistribution. A queued one is ranked by the time at which it was queued.
 const REDISTRIBUTING: u64 = 1;
-/// Added to the rank of a queued redistribution of an RSA key, and twice if it is scheduled: any number of those may wait.
+/// The offset that ranks a queued redistribution of an RSA key behind all others. It is doubled for a scheduled
+/// refresh, because any number of those may be waiting.
 const RSA_QUEUE: u64 = 1 << 62;
 /// Rank of an import.
 const IMPORTING: u64 = u64::MAX;
 
-/// Sorts after every operation of the same rank.
+/// An operation id that sorts after every other of the same rank.
 const LAST: OperationId = OperationId::from_bytes([0xff; 32]);
 
 /// When an attempt to redistribute a key times out, if it starts now.
@@ -66,7 +67,7 @@ fn has_room(tables: &impl Tables, operation: &OperationRecord) -> Result<bool, S
         || operations(tables, running)?.into_iter().filter(is_rsa).count() < limits::RSA_REDISTRIBUTIONS_AT_ONCE)
 }
 
-/// The first redistributions with a rank above this one.
+/// The index rows of the first `limit` redistributions whose rank is above `rank`.
 fn redistributions_after(tables: &impl Tables, rank: u64, limit: usize) -> Result<Vec<Pair>, StoreFault> {
     let mut turns = tables.scan(schema::TURNS, &schema::turn(rank, &LAST), limit)?;
     turns.retain(|(turn, _)| !turn.starts_with(&schema::turns_of(IMPORTING)));
@@ -115,7 +116,7 @@ pub(crate) fn rewind(tables: &mut Transaction<'_>, mut operation: OperationRecor
     put(tables, &operation);
 }
 
-/// How many automatic refreshes may begin, given the running and queued redistributions of other keys than RSA.
+/// How many automatic refreshes may begin, given the running and queued redistributions of non-RSA keys.
 pub(crate) fn room_for_schedules(tables: &impl Tables) -> Result<usize, StoreFault> {
     let first = limits::SCHEDULED_AT_ONCE + limits::RSA_REDISTRIBUTIONS_AT_ONCE;
     let others = operations(tables, redistributions_after(tables, GENERATING, first)?)?;
@@ -167,7 +168,8 @@ pub fn pending_imports(tables: &impl Tables) -> Result<Vec<OperationRecord>, Sto
     operations(tables, tables.scan(&schema::turns_of(IMPORTING), b"", limits::PENDING_IMPORTS)?)
 }
 
-/// Like [`running_operations`], but skips those in `known` without reading their records.
+/// The running operations among the first `limit`, except those in `known`, whose records are not read. Queued
+/// operations and imports are omitted.
 ///
 /// # Errors
 /// [`StoreFault`] when the store cannot be read.

@@ -94,8 +94,11 @@ fn behind_on_erasure(version: &VersionRecord) -> Vec<NodeId> {
     version.roster.iter().copied().filter(|node| owed(node) >= limits::OWED_EPOCHS).collect()
 }
 
-/// In state version 3 any member may have an ECDSA share refreshed, unless it is new, a failed refresh will be retried
-/// anyway, or that would crowd out scheduled refreshes. Nodes of release 0.3.0 ask for that after many signatures.
+/// Whether a version may be refreshed before its refresh is due, which state version 3 allows any member to request.
+/// Nodes of release 0.3.0 do so after many ECDSA signatures.
+///
+/// Only ECDSA versions qualify, and not if their shares are new, a failed refresh will be retried anyway, or the
+/// refresh would crowd out scheduled ones.
 pub(super) fn may_refresh_early(
     tables: &impl Tables,
     key: &KeyRecord,

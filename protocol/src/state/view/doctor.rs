@@ -24,7 +24,7 @@ pub struct Check {
     pub name: String,
     /// The severity of the result.
     pub level: Level,
-    /// What was found. Like every text here, at most [`limits::CHECK_TEXT_BYTES`] long.
+    /// What the check found. Like `name` and `advice`, at most [`limits::CHECK_TEXT_BYTES`] long.
     pub detail: String,
     /// The suggested remedy; empty if none is needed.
     pub advice: String,
@@ -61,7 +61,7 @@ pub struct DoctorView {
     pub node: NodeId,
     /// The result of each check.
     pub checks: Vec<Check>,
-    /// Its processor time so far.
+    /// The processor time that the node has used since it started.
     pub spent: Spent,
 }
 crate::wire_struct!(DoctorView { node, checks, spent });

@@ -40,7 +40,7 @@ impl Coming {
 /// An upcoming event of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Warning {
-    /// When it happens, milliseconds since 1970; 0 if it has no date.
+    /// When the event happens, milliseconds since 1970; 0 if it has no date.
     pub at_ms: u64,
     /// The event.
     pub what: Coming,

@@ -11,19 +11,19 @@ use crate::state::records;
 /// A member as the queried node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberView {
-    /// Its id.
+    /// The member's node id.
     pub id: NodeId,
-    /// Its entry in the membership.
+    /// The member's entry in the membership.
     pub member: Member,
-    /// Whether the queried node can reach it.
+    /// Whether the queried node can reach the member.
     pub reachable: bool,
-    /// Its Raft role: `leader`, `follower`, `candidate`, `learner`, `waiting` or `unknown`.
+    /// The member's Raft role: `leader`, `follower`, `candidate`, `learner`, `waiting` or `unknown`.
     pub raft: String,
-    /// Its release; empty if unknown.
+    /// The release that the member runs; empty if unknown.
     pub release: String,
-    /// The index of the last entry that it applied.
+    /// The index of the last entry that the member applied.
     pub applied: Option<u64>,
-    /// The number of key versions that need its shares. Until that is zero, it can be removed only as lost.
+    /// The number of key versions that need the member's shares. Until that is zero, it can be removed only as lost.
     pub needed: u64,
 }
 crate::wire_struct!(MemberView { id, member, reachable, raft, release, applied, needed });
@@ -31,17 +31,17 @@ crate::wire_struct!(MemberView { id, member, reachable, raft, release, applied, 
 /// A node that left.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DepartedView {
-    /// Its id.
+    /// The id that the node had.
     pub id: NodeId,
-    /// Its name.
+    /// The name that the node had.
     pub name: Name,
-    /// The first membership version without it.
+    /// The first membership version without the node.
     pub version: u64,
-    /// The state time of its removal, milliseconds since 1970.
+    /// The state time of the node's removal, milliseconds since 1970.
     pub time_ms: u64,
-    /// The number of key versions that still needed its shares then.
+    /// The number of key versions that still needed the node's shares when it left.
     pub leaked: u64,
-    /// The number of key versions for which it has an unerased share of an epoch that is still open.
+    /// The number of key versions for which the node has an unerased share of an epoch that is still open.
     pub open: u64,
 }
 crate::wire_struct!(DepartedView { id, name, version, time_ms, leaked, open });

@@ -13,7 +13,7 @@ use crate::state::shares::share_records::leaked_holders;
 /// The shares of a version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SharesView {
-    /// Their epoch.
+    /// The epoch of the current shares.
     pub epoch: Epoch,
     /// The state time at which the epoch was committed.
     pub committed_ms: u64,
@@ -22,13 +22,13 @@ pub struct SharesView {
     /// The nodes that should have a share but do not: roster nodes that were absent or lost theirs, then the awaited
     /// nodes.
     pub stale: Vec<NodeId>,
-    /// Holders that activated them.
+    /// The holders that have activated their share of this epoch.
     pub activated: Vec<NodeId>,
     /// When the next automatic refresh is due.
     pub refresh_ms: Option<u64>,
     /// Every epoch of which a share may remain, with the holders that proved erasure.
     pub out: Vec<ShareSet>,
-    /// The holders of those epochs that are no longer members, and so will never prove erasure.
+    /// The holders of the epochs in `out` that are no longer members, and so will never prove erasure.
     pub left: BTreeSet<NodeId>,
 }
 crate::wire_struct!(SharesView { epoch, committed_ms, holders, stale, activated, refresh_ms, out, left });
@@ -101,13 +101,13 @@ impl_name!(OperationPhase {
 /// A running or queued share operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OperationView {
-    /// Its id.
+    /// The operation's id.
     pub id: OperationId,
     /// Name of the key.
     pub key: Name,
     /// The version.
     pub version: KeyVersion,
-    /// Why it runs.
+    /// Why the operation runs.
     pub trigger: Trigger,
     /// Epoch of the attempt.
     pub epoch: Epoch,
@@ -117,9 +117,9 @@ pub struct OperationView {
     pub begun_ms: u64,
     /// When the attempt times out, state time; `u64::MAX` while it is queued.
     pub deadline_ms: u64,
-    /// Its phase.
+    /// The phase that the attempt has reached.
     pub phase: OperationPhase,
-    /// The nodes that it is waiting for.
+    /// The nodes that the attempt is waiting for.
     pub waiting: Vec<NodeId>,
 }
 crate::wire_struct!(OperationView { id, key, version, trigger, epoch, attempt, begun_ms, deadline_ms, phase, waiting });

@@ -56,7 +56,7 @@ fn is_plain_uri(uri: &str) -> bool {
     uri.contains(':') && uri.bytes().all(|byte| byte.is_ascii_graphic()) && !has_dots
 }
 
-/// Like [`allow`], but ignores ASCII case, as host names do.
+/// Checks that a name matches one of the patterns, as [`allow`] does, but ignoring ASCII case, as host names do.
 pub(super) fn allow_any_case(patterns: &Patterns, what: &str, name: &str) -> Checked {
     let lower = name.to_ascii_lowercase();
     let is_covered = patterns.iter().any(|pattern| covers(&pattern.as_str().to_ascii_lowercase(), &lower));

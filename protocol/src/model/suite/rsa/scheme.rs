@@ -79,7 +79,7 @@ impl RsaScheme {
         }
     }
 
-    /// The length of its digests.
+    /// The length of the scheme's digests, in bytes.
     #[must_use]
     pub const fn digest_bytes(self) -> usize {
         self.hash().bytes() as usize
@@ -110,7 +110,7 @@ impl RsaScheme {
         })
     }
 
-    /// Its `alg` in a JSON web signature (RFC 7518).
+    /// The scheme's `alg` in a JSON web signature (RFC 7518).
     #[must_use]
     pub const fn jws_algorithm(self) -> &'static str {
         match self {
@@ -123,7 +123,7 @@ impl RsaScheme {
         }
     }
 
-    /// Its signature algorithm in X.509 (RFC 4055).
+    /// The scheme's signature algorithm in X.509 (RFC 4055).
     #[must_use]
     pub fn x509_algorithm(self) -> Option<AlgorithmIdentifierOwned> {
         let (arc, parameters) = match self {
@@ -161,7 +161,7 @@ impl RsaScheme {
         self.verifies_digest(key, &self.digest(message), signature)
     }
 
-    /// Like [`RsaScheme::verifies`], for the digest of the message.
+    /// Whether a signature of a message's digest is valid in this scheme. Never for a key of another suite.
     #[must_use]
     pub fn verifies_digest(self, key: &VerifyingKey, digest: &[u8], signature: &[u8]) -> bool {
         self.verify(key, digest, signature).is_ok()

@@ -26,19 +26,20 @@ use crate::state::records::{self, KeyRecord, VersionRecord};
 use crate::state::rules::Rules;
 use crate::state::{Stop, Viewer, key_of, refuse, secrets, split_stop};
 
-/// Keys that are examined for one page.
+/// The number of keys that are examined for one page.
 const PAGE: usize = 256;
 
-/// Whether a key is backed up.
+/// How far backups cover one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Coverage {
-    /// The key.
+    /// The key's name.
     pub name: Name,
-    /// Its backup status.
+    /// The key's backup status.
     pub inclusion: Inclusion,
-    /// Its versions that the present custodians have not verified, in a backup file or in the folder of a service.
+    /// The key's versions that the current custodians have not verified, in a backup file or in the folder of a backup
+    /// service.
     pub unsaved: BTreeSet<KeyVersion>,
-    /// How many versions of secrets each of its versions protects, where there are any.
+    /// How many versions of secrets each key version protects, where there are any.
     pub secrets: BTreeMap<KeyVersion, u64>,
 }
 crate::wire_struct!(Coverage { name, inclusion, unsaved, secrets });
@@ -52,8 +53,8 @@ pub struct Overview {
     pub custody: Option<CustodyRecord>,
     /// The recent backups, oldest first.
     pub backups: Vec<BackupRecord>,
-    /// Keys that the client may see, by name; all keys if it may collect backups. A list leaves out the log key, and
-    /// keys with nothing left to back up.
+    /// The keys that the client may see, sorted by name; all keys if the client may collect backups. A listing leaves
+    /// out the log key, and keys with nothing left to back up.
     pub keys: Vec<Coverage>,
     /// The name to continue after.
     pub next: Option<Name>,
@@ -119,17 +120,17 @@ pub fn overview(
     })
 }
 
-/// Versions with the certificates that they have now, and the key to continue after.
+/// One page of a backup's key versions with their current certificates, and the key to continue after.
 pub type CertificatePage = (Vec<(VersionId, Option<KeyCertificate>)>, Option<KeyId>);
 
 /// A part of an encoded snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotPage {
-    /// Where the snapshot was taken.
+    /// The point in the history at which the snapshot was taken.
     pub origin: Origin,
-    /// The version of the membership there.
+    /// The membership version at the snapshot's origin.
     pub membership: u64,
-    /// [`PAGE_BYTES`] bytes, or fewer on the last page.
+    /// The page's contents: [`PAGE_BYTES`] bytes, or fewer on the last page.
     pub bytes: Bytes,
 }
 crate::wire_struct!(SnapshotPage { origin, membership, bytes });
@@ -202,8 +203,10 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
         Ok((Recipients { context: self.record.id, keys }, custody.threshold))
     }
 
-    /// The sharing of an epoch, if the backup covers its version and the key was not excluded, destroyed or forbidden
-    /// since. A session also covers every version that needs no approval and no second factor.
+    /// The certificate core of the epoch that a holder may deal for this backup. `None` unless the backup covers the
+    /// version and its key was not excluded, destroyed or forbidden since.
+    ///
+    /// A session also covers every version that needs no approval and no second factor.
     ///
     /// # Errors
     /// [`StoreFault`] when the tables cannot be read.
@@ -213,7 +216,6 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
         if !(is_planned || self.is_session) || !inclusion(self.tables, &key)?.is_effective(self.time_ms) {
             return Ok(None);
         }
-        // A planned version got its approvals and a second factor when the backup was begun.
         let Some(stored) = read(self.tables, &schema::key_record(&key))? else { return Ok(None) };
         let is_permitted = if is_planned {
             // A planned version got its approvals and a second factor when the backup was begun.
@@ -266,8 +268,8 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
     /// A page of the snapshot, counted from 0.
     ///
     /// # Errors
-    /// Inner: `too_large` if the snapshot is too large to restore, and `wrong_state` if it would drop a hold of a restore.
-    /// Outer: [`StoreFault`].
+    /// Inner: `too_large` if the snapshot is too large to restore, and `wrong_state` if it would drop a hold of a
+    /// restore. Outer: [`StoreFault`].
     pub fn snapshot_page(&self, page: u8) -> Result<Result<SnapshotPage, Refusal>, StoreFault> {
         if let Err(refusal) = Format::First.admit(self.tables)? {
             return Ok(Err(refusal));
@@ -284,7 +286,8 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
         self.page_in(Format::First, since, page)
     }
 
-    /// Like [`Self::increment_page`], with the additions of state version 4.
+    /// A page of a full snapshot for the backup service, or of the changes after an entry, in the second format, which
+    /// has the additions of state version 4.
     ///
     /// # Errors
     /// As [`Self::increment_page`].
@@ -292,7 +295,7 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
         self.page_in(Format::Second, since, page)
     }
 
-    /// Like [`Self::increment_page`], in any format.
+    /// A page of a full snapshot for the backup service, or of the changes after an entry, in `format`.
     #[doc(hidden)]
     pub fn page_in(
         &self,
@@ -329,7 +332,7 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
         Ok(if agrees { Ok(()) } else { Err(manifest_mismatch()) })
     }
 
-    /// Whether an increment has a digest in some format, from `oldest` on, that drops no restriction.
+    /// Whether `increment` hashes to `digest` in some format, `oldest` or later, that drops no restriction.
     fn has_digest(&self, mut increment: Increment, digest: &Digest, oldest: Format) -> Result<bool, StoreFault> {
         for format in [Format::Third, Format::Second, Format::First].into_iter().filter(|format| *format >= oldest) {
             increment = increment.in_format(format);
@@ -380,7 +383,7 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
         Ok(if agrees { Ok(()) } else { Err(manifest_mismatch()) })
     }
 
-    /// Whether this is the digest of the state in a backup file of any format.
+    /// Whether `digest` is that of the current state as a backup file of any format would hold it.
     fn is_file_content(&self, digest: &Digest, keys: impl Iterator<Item = KeyId>) -> Result<bool, StoreFault> {
         if Rules::in_force(self.tables)?.has_restore_steps
             && self.has_digest(Increment::full(self.tables, Secrets::OfIncludedKeys)?, digest, Format::Second)?

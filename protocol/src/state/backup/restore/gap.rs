@@ -1,7 +1,7 @@
 //! The gap that a restore leaves in the numbers of key versions and secrets.
 //!
-//! The old cluster may have assigned numbers after its snapshot, and so may another restore of the same backup. Skipping
-//! them makes a lost version read as missing instead of as other bytes.
+//! The old cluster may have assigned numbers after its snapshot, and so may another restore of the same backup.
+//! Skipping them makes a lost version read as missing instead of as other bytes.
 
 use crate::base::id::{KeyId, KeyVersion, Name};
 use crate::base::limits;
@@ -13,9 +13,10 @@ use crate::model::suite::KeySuite;
 use crate::state::records::{self, KeyRecord};
 use crate::state::rules::Rules;
 
-/// More than a cluster assigns to one key or secret between two backups.
+/// The minimum gap: more numbers than a cluster assigns to one key or secret between two backups.
 pub const SHORTEST_GAP: u32 = 1_000_000;
-/// Separates two restores of one backup. A number stays below 2^31, for clients with signed integers, through 190 restores.
+/// The range over which the gap varies, to separate two restores of one backup. A number stays below 2^31, for clients
+/// with signed integers, through 190 restores.
 const SPREAD: u32 = 10_000_000;
 
 /// How many numbers this cluster skips. It is 0 unless a snapshot was loaded.
@@ -51,15 +52,15 @@ pub(crate) fn next_version(tables: &impl Tables, key: &KeyRecord) -> Result<Opti
     let next = own_floor.map_or(next, |floor| floor.max(next));
     let Some(parent) = parent_of(tables, key)? else { return Ok(Some(next)) };
     let Some(wanted) = parent.current.filter(|wanted| is_beyond_gap(next, *wanted)) else { return Ok(Some(next)) };
-    // If the old cluster assigned that number, it may have given it to this companion too. The companion then stops just
-    // below its key's next version.
+    // If the old cluster assigned that number, it may have given it to this companion too. The companion then stops
+    // just below its key's next version.
     if own_floor.is_some() && floor(tables, &parent.id)? > Some(wanted) {
         return Ok(wanted.get().checked_add(gap - 1).and_then(KeyVersion::new));
     }
     Ok(Some(wanted))
 }
 
-/// The key whose companion this one is, going by its name and purpose.
+/// The key that `key` is the companion of, judging by its name and purpose.
 fn parent_of(tables: &impl Tables, key: &KeyRecord) -> Result<Option<KeyRecord>, StoreFault> {
     let name = key.name.as_str().strip_suffix(COMPANION_SUFFIX).filter(|_| key.id.purpose() == KeyPurpose::Derive);
     name.and_then(|name| Name::new(name).ok()).map_or(Ok(None), |name| records::key_named(tables, &name))

@@ -36,7 +36,7 @@ use crate::state::{Stop, catalog, refuse};
 /// The maximum number of attempts of one restore. Each may leave shares that must be tracked until they are erased.
 const ATTEMPTS: u32 = 32;
 
-/// The pieces that a client has uploaded.
+/// The chunks of a snapshot that a client has uploaded.
 pub(super) struct Upload {
     pub(super) digest: Digest,
     pub(super) chunks: u32,
@@ -246,7 +246,7 @@ pub(super) fn activate(
     if (is_post_quantum || core.is_post_quantum()) && Rules::of(cluster.state_version)?.has_post_quantum {
         post_quantum::require(tables, id)?;
     }
-    // An administrator may have changed it since another version was restored.
+    // Keep a rule that is already there: an administrator may have changed it since another version was restored.
     if earlier.rule.is_some() && !crate::state::keys::earlier::had_rule(tables, id)? {
         tables.put(schema::earlier_signing(id), &earlier);
     }

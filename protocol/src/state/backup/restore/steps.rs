@@ -37,16 +37,18 @@ const OF_CLUSTER: [&[u8]; 8] = [
     schema::MOUNTS,
     schema::MOUNT_KEYS,
 ];
-/// The same for [`Scope::Key`]. Their row keys begin with a key id.
+/// The tables whose changes can complete a step of [`Scope::Key`]. Their row keys begin with a key id.
 const OF_KEY: [&[u8]; 3] = [schema::KEYS, schema::VERSIONS, schema::KEY_CONTROLS];
 
 /// What can complete a step. The rows of one scope have a common prefix.
 enum Scope<'a> {
-    /// Only an administrator, and in a strict restore before anything is confirmed.
+    /// An administrator's decision, which a strict restore requires before anything is confirmed.
     Decision,
+    /// A change to one of the tables [`OF_CLUSTER`].
     Cluster,
+    /// A change to the named key.
     Key(&'a Name),
-    /// Only an administrator.
+    /// An administrator's request to close the step.
     Manual,
 }
 
@@ -94,7 +96,8 @@ pub struct RestoreSteps {
     pub is_strict: bool,
     /// What is left to do.
     pub open: Vec<RestoreStep>,
-    /// The clients that get the role `delegator` back, with their ACL policies and auth methods, when they are confirmed.
+    /// The clients that get the role `delegator` back, with their ACL policies and auth methods, when they are
+    /// confirmed.
     pub waiting_owners: BTreeSet<Name>,
 }
 crate::wire_struct!(RestoreSteps { is_strict, open, waiting_owners });
@@ -132,7 +135,7 @@ pub(crate) fn add(tables: &mut Transaction<'_>, step: &RestoreStep) {
     tables.put(row(step), step);
 }
 
-/// Returns whether the step was open.
+/// Removes a step, and returns whether it was open.
 pub(super) fn close(tables: &mut Transaction<'_>, step: &RestoreStep) -> Result<bool, StoreFault> {
     let was_open = is_left(tables, step)?;
     if was_open {
@@ -141,7 +144,8 @@ pub(super) fn close(tables: &mut Transaction<'_>, step: &RestoreStep) -> Result<
     Ok(was_open)
 }
 
-/// In a strict restore, refuses to confirm anything while a later change of the rules is neither repeated nor dismissed.
+/// In a strict restore, refuses to confirm anything while a later change of the rules is neither repeated nor
+/// dismissed.
 pub(super) fn check_decided(tables: &impl Tables) -> Result<(), Stop> {
     if is_strict(tables)?
         && let Some((_, step)) = tables.scan(&Scope::Decision.prefix(), b"", 1)?.pop()
@@ -153,7 +157,8 @@ pub(super) fn check_decided(tables: &impl Tables) -> Result<(), Stop> {
     Ok(())
 }
 
-/// In a strict restore, refuses to confirm a key or client that the old cluster withdrew later, among others.
+/// In a strict restore, refuses a bulk confirmation that includes a key or client which the old cluster withdrew after
+/// the backup.
 pub(super) fn check_not_withdrawn(
     tables: &impl Tables,
     cluster: &ClusterRecord,
@@ -181,19 +186,20 @@ pub(super) fn check_closable(tables: &impl Tables, cluster: &ClusterRecord, step
     Ok(())
 }
 
-/// When the restore finishes, settles the steps of the clients that it forgets.
+/// Updates the steps about the unconfirmed clients that a finishing restore discards.
 pub(super) fn note_forgotten(tables: &mut Transaction<'_>) -> Result<(), StoreFault> {
     if !Rules::in_force(tables)?.has_restore_steps {
         return Ok(());
     }
     let mut forgotten = BTreeSet::new();
     for SavedClient { record, groups, .. } in waiting_clients(tables)? {
-        // Its step advises adding it again, and a policy may restrict it by either.
+        // A step advises adding this administrator or operator again, but a policy may have restricted it by group or
+        // second factor.
         if record.is_steward() && !(groups.is_empty() && record.credentials.is_empty()) {
             let what = format!("the groups and second factors of client `{}` are not restored", record.name);
             add(tables, &RestoreStep::Lost(what));
         }
-        // Beside that advice, the warning that it was removed must stay.
+        // An administrator or operator keeps the warning that it was removed, since a step advises adding it again.
         if !record.is_steward() && tables.get(&schema::client_name(&record.key))?.is_none() {
             forgotten.insert(RevertedFor::Client(record.name));
         }
@@ -219,7 +225,7 @@ fn abandoned(tables: &impl Tables, saved: SavedKey) -> Result<Option<RestoreStep
     })
 }
 
-/// The refusal of what a hold suspends, for as long as it is not lifted.
+/// Refuses an action that a hold of a restore suspends, until that hold is lifted.
 pub(crate) fn check_lifted(tables: &impl Tables, hold: &RestoreStep) -> Result<Result<(), Refusal>, StoreFault> {
     let refusal =
         || Refusal::new(ErrorCode::WrongState, format!("since the restore, {hold}; see `symbolon restore status`"));

@@ -32,24 +32,24 @@ use crate::state::rules::Rules;
 use crate::state::secrets::metadata::{self, SecretMetadata};
 use crate::state::{Stop, mounts};
 
-/// The supplement for one key.
+/// The settings of one key that a [`Snapshot`] cannot hold.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KeyExtras {
-    /// Its deletion rules, and the versions that a deletion of the whole key covers.
+    /// The key's deletion rules, and the versions that a deletion of the whole key covers.
     pub deletion: DeletionStatus,
-    /// Whether somebody chose to leave it out of backups.
+    /// Whether somebody chose to leave the key out of backups.
     pub is_excluded: bool,
-    /// Its earlier versions that sign.
+    /// The key's earlier versions that keep signing, and the rule for them.
     pub earlier: EarlierVersions,
-    /// Whether its new versions are post-quantum.
+    /// Whether the key's new versions are post-quantum.
     pub is_post_quantum: bool,
 }
 crate::wire_struct!(KeyExtras { deletion, is_excluded, earlier, is_post_quantum });
 
-/// The supplement of a snapshot.
+/// The state that a restore brings back in addition to a [`Snapshot`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Supplement {
-    /// For the keys that differ from the default.
+    /// The extras of each key for which they differ from the default.
     pub keys: BTreeMap<KeyId, KeyExtras>,
     /// The enabled settings.
     pub settings: BTreeSet<Setting>,
@@ -59,9 +59,9 @@ pub struct Supplement {
     pub tenancy: Tenancy,
     /// The rules and labels of secrets.
     pub secret_metadata: BTreeMap<SecretPath, SecretMetadata>,
-    /// What only a cluster at state version 4 takes.
+    /// The part that only a cluster at state version 4 or later accepts.
     pub additions: SupplementAdditions,
-    /// What only a cluster at state version 5 takes.
+    /// The suspended and removed clients, which only a cluster at state version 5 or later accepts.
     pub clients: ClientStatuses,
 }
 wire_extended!(Supplement { 0xff => additions, 0xfe => clients; keys, settings, lost_names, tenancy, secret_metadata });
@@ -69,9 +69,10 @@ wire_extended!(Supplement { 0xff => additions, 0xfe => clients; keys, settings, 
 /// The part of a supplement that came with state version 4.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SupplementAdditions {
-    /// Whether the supplement has all of its cluster's rules. That of a backup file of the first format has none.
+    /// Whether the supplement has all of its cluster's rules. The supplement of a backup file of the first format has
+    /// none.
     pub has_all_rules: bool,
-    /// What is known to be left to do.
+    /// The steps that the restore is already known to leave open.
     pub steps: Vec<RestoreStep>,
     pub(crate) leases: Leases<Lease>,
     pub(crate) next_custodians: Option<NextCustodians>,
@@ -87,8 +88,8 @@ impl SupplementAdditions {
         *self == Self::default()
     }
 
-    /// Whether a restore without it would drop a restriction, owners or the keys of a mount. Leases are none: their
-    /// users expire in the database too.
+    /// Whether a restore without these additions would drop a restriction, owners or the keys of a mount. Credential
+    /// leases do not count: their users also expire in the database.
     #[must_use]
     pub fn is_needed(&self) -> bool {
         self.next_custodians.is_some()
@@ -98,7 +99,7 @@ impl SupplementAdditions {
             || self.steps.iter().any(RestoreStep::is_hold)
     }
 
-    /// Stores it, and imposes the holds of the restore.
+    /// Stores the additions, and imposes the holds of the restore.
     fn import(self, tables: &mut Transaction<'_>, cluster: &ClusterRecord) -> Result<(), Stop> {
         for step in &self.steps {
             step.check()?;
@@ -132,13 +133,13 @@ fn enable(tables: &mut Transaction<'_>, mut more: BTreeSet<Setting>) -> Result<(
 }
 
 impl Supplement {
-    /// Whether it adds nothing. The snapshot is then loaded alone, as any state version can.
+    /// Whether the supplement adds nothing. The snapshot is then loaded alone, which any state version can do.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Leaves out what state version 4 lacks, if that widens no access. Returns whether it could.
+    /// Removes what state version 4 lacks, as far as that widens no access. Returns whether the rest fits that version.
     pub fn fit_to_version_4(&mut self) -> bool {
         self.clients.removed.clear();
         self.additions.steps.extend(take_later_settings(&mut self.settings));
@@ -157,7 +158,7 @@ impl Supplement {
         if self.is_empty() { alone } else { tagged_hash("symbolon/supplemented-snapshot/v1", &joined!(alone, self)) }
     }
 
-    /// Stores it. The extras of a key take effect when one of its versions is activated.
+    /// Stores the supplement. The extras of a key take effect when one of its versions is activated.
     pub(super) fn import(mut self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<(), Stop> {
         self.tenancy.import(tables, cx.index)?;
         self.secret_metadata.iter().try_for_each(|(path, saved)| metadata::import(tables, path, saved))?;

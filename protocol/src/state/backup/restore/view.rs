@@ -19,9 +19,9 @@ use crate::state::secrets::store;
 /// A key of the snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoredKey {
-    /// Its id.
+    /// The key's id.
     pub id: KeyId,
-    /// Its name.
+    /// The key's name.
     pub name: Name,
     /// The versions that are part of the cluster.
     pub restored: BTreeSet<KeyVersion>,
@@ -29,11 +29,11 @@ pub struct RestoredKey {
     pub missing: BTreeSet<KeyVersion>,
     /// Whether every holder has activated every restored version.
     pub is_final: bool,
-    /// The state of its newest restored version, or `suspended` if the whole key is.
+    /// The state of the key's newest restored version, or `suspended` if the whole key is.
     pub state: Option<KeyState>,
-    /// Whether it stays included in backups.
+    /// Whether the key stays included in backups.
     pub included: bool,
-    /// Whether confirming it lets it be used.
+    /// Whether the key is suspended only until an administrator confirms it.
     pub awaits_confirmation: bool,
 }
 crate::wire_struct!(RestoredKey { id, name, restored, missing, is_final, state, included, awaits_confirmation });
@@ -41,7 +41,7 @@ crate::wire_struct!(RestoredKey { id, name, restored, missing, is_final, state, 
 /// A restore and its staged keys and clients. A finished restore lists none.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoreView {
-    /// Its terms and stage.
+    /// The restore's terms and stage.
     pub record: RestoreRecord,
     /// The version of the membership.
     pub membership: u64,
@@ -57,7 +57,7 @@ pub struct RestoreView {
     pub custody: Option<Custody>,
     /// How many versions of secrets are under key versions that the cluster has.
     pub secrets: u64,
-    /// How many are under others, and cannot be read.
+    /// How many versions of secrets are under key versions that were not restored, and so cannot be read.
     pub unreadable_secrets: u64,
 }
 crate::wire_struct!(RestoreView {
@@ -73,8 +73,9 @@ crate::wire_struct!(RestoreView {
 });
 
 impl RestoreView {
-    /// Whether a client was an administrator or operator, and is not registered now. Its identity may be why the old
-    /// cluster was lost. Confirming it gives back its other roles and its groups.
+    /// Whether a client was a membership signer (an administrator or operator) of the old cluster, and is not
+    /// registered now. Its identity may be why the old cluster was lost. Confirming it gives back its other roles and
+    /// its groups.
     #[must_use]
     pub fn is_former_steward(&self, client: &records::ClientRecord) -> bool {
         client.is_steward() && !self.registered.contains(&client.name)

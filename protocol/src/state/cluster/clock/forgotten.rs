@@ -3,7 +3,7 @@
 /// The most ranges that are kept.
 const RANGES: usize = 16;
 
-/// Disjoint, ascending, inclusive ranges that cover every such time.
+/// Disjoint, ascending, inclusive ranges that cover the expiry time of every request whose record was removed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Forgotten {
     ranges: Vec<(u64, u64)>,

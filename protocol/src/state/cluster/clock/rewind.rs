@@ -104,8 +104,8 @@ pub(super) fn schedules(tables: &mut Transaction<'_>, now: u64) -> Result<(), St
     Ok(())
 }
 
-/// Grants on secrets and grace periods keep their remaining time. It is unknown which of them began under the wrong
-/// clock, so those that had ended stay ended.
+/// Moves back the times in secrets. Grants and grace periods keep their remaining time. It is unknown which of them
+/// began under the wrong clock, so those that had ended stay ended.
 fn rewind_secrets(tables: &mut Transaction<'_>, shift: Shift) -> Result<(), StoreFault> {
     let now = shift.to_ms;
     let new_end = |until_ms: u64| (until_ms > shift.from_ms).then(|| now.saturating_add(until_ms - shift.from_ms));

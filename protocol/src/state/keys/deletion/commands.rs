@@ -25,8 +25,8 @@ use crate::state::{Stop, key_of, refuse};
 /// Each version that changed, with its new state.
 type States = Vec<(KeyVersion, KeyState)>;
 
-/// The policy actions that a command needs on a key besides its own: those of the separate steps that it replaces. So
-/// no stored policy permits more than it did before.
+/// The policy actions that a deletion command needs on a key besides its own: those of the separate steps that it
+/// replaces. This keeps a stored policy from permitting more than its author intended.
 pub(crate) fn verbs(command: &DeletionCommand, key: &KeyRecord, selector: VersionSelector) -> &'static [&'static str] {
     match command {
         DeletionCommand::Delete { .. } if covers_current(key, selector) => &["suspend key", "revoke key"],
@@ -74,7 +74,7 @@ impl Handler for DeletionCommand {
                 updater.change_key(companion, mark_deleted);
             }
             Self::Undelete { companion } => {
-                // Nor does it list any for a deletion that was only scheduled.
+                // The outcome lists no versions if the cancelled deletion was only scheduled.
                 let was_scheduled = matches!(cx.outcome, Outcome::KeyChanged { versions, .. } if versions.is_empty());
                 for key in [cx.body.key.filter(|_| was_scheduled), companion] {
                     updater.change_key(key, |key| mark_undeleted(key, cx.body.version));
@@ -88,7 +88,7 @@ impl Handler for DeletionCommand {
     }
 }
 
-/// Carries over a new lock or a longer waiting time.
+/// Carries a new deletion lock or a longer waiting time over into a restore. A relaxation is reported as lost.
 fn tighten(updater: &mut Updater<'_>, id: KeyId, locked: Option<bool>, min_wait_ms: Option<u64>) {
     let Some(name) = updater.key(&id).map(|key| key.record.name.clone()) else { return };
     let is_restored = updater.change_supplement(|saved| {
@@ -125,6 +125,7 @@ fn mark_undeleted(key: &mut SavedKey, selector: VersionSelector) -> String {
     format!("key `{}` is no longer pending deletion", key.record.name)
 }
 
+/// Loads the companion that a deletion command names, and checks that it can be one.
 fn companion(tables: &impl Tables, key: &KeyRecord, selector: VersionSelector, id: KeyId) -> Result<KeyRecord, Stop> {
     if id == key.id || id.purpose() != KeyPurpose::Derive || selector != VersionSelector::All {
         let message = "a companion is another key with purpose `derive`, and follows only changes to the whole key";
@@ -133,7 +134,8 @@ fn companion(tables: &impl Tables, key: &KeyRecord, selector: VersionSelector, i
     key_of(tables, Some(id))
 }
 
-/// A key and its companion get the same date, so that one cannot be erased while the other can still be brought back.
+/// Begins the deletion of the selected versions. A key and its companion get the same date, so that one cannot be
+/// erased while the other can still be undeleted.
 fn delete(
     tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
@@ -160,7 +162,8 @@ fn delete(
     Ok(versions)
 }
 
-/// Versions that already have a date keep it. Those that were restored without one get this one.
+/// Makes the selected versions pending deletion, to be erased at `at_ms`. Versions that already have a date keep it;
+/// those that were restored without one get `at_ms`.
 fn delete_versions(
     tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
@@ -221,7 +224,8 @@ fn undelete(
     Ok(versions.unwrap_or_default())
 }
 
-/// `None` if there was nothing to cancel.
+/// Cancels the pending deletion of the selected versions. Returns their new states, or `None` if there was nothing to
+/// cancel.
 fn undelete_versions(
     tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
@@ -252,7 +256,8 @@ fn undelete_versions(
     Ok(Some(changed))
 }
 
-/// A lock would not stop a deletion that is already pending, so it is refused then.
+/// Sets or removes the deletion lock. Locking is refused while a deletion is pending, because it would not stop that
+/// deletion.
 fn set_lock(tables: &mut Transaction<'_>, cluster: &ClusterRecord, key: &KeyRecord, locked: bool) -> Result<(), Stop> {
     if locked {
         check_not_deleted(tables, key)?;
@@ -264,7 +269,8 @@ fn set_lock(tables: &mut Transaction<'_>, cluster: &ClusterRecord, key: &KeyReco
     Ok(DeletionStatus::update(tables, &key.id, |status| status.rules.locked = locked)?)
 }
 
-/// Lowering the minimum waits out the old one. Raising it postpones the deletions that are pending.
+/// Sets a key's minimum waiting time for deletion. After it is lowered, no new deletion erases anything until the old
+/// minimum has passed. Raising it postpones pending deletions.
 fn set_min_wait(tables: &mut Transaction<'_>, cluster: &ClusterRecord, key: &KeyId, wait_ms: u64) -> Result<(), Stop> {
     let old_ms = DeletionStatus::of(tables, key)?.rules.min_wait_ms;
     let after = |ms| cluster.time_ms.saturating_add(ms);

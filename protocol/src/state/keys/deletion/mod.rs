@@ -30,7 +30,7 @@ use crate::state::{Stop, refuse, secrets};
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DeletionStatus {
-    /// The rules.
+    /// The deletion lock and the minimum waiting time.
     pub rules: DeletionRules,
     /// If the minimum waiting time was lowered: the state time before which no new deletion erases anything.
     pub earliest_ms: Option<u64>,
@@ -62,7 +62,7 @@ impl DeletionStatus {
 }
 
 impl ClusterRecord {
-    /// Whether its state version has pending deletions.
+    /// Whether the cluster's state version supports pending deletion.
     #[must_use]
     pub fn has_pending_deletion(&self) -> bool {
         Rules::of(self.state_version).is_ok_and(|rules| rules.has_pending_deletion)
@@ -70,23 +70,26 @@ impl ClusterRecord {
 }
 
 impl VersionRecord {
-    /// Whether its destruction was requested and has not begun. A restored deletion has no date, and waits for ever.
+    /// Whether this version's destruction was requested and has not begun. A restored deletion has no date, and waits
+    /// indefinitely.
     #[must_use]
     pub fn is_pending_deletion(&self, now_ms: u64) -> bool {
         self.state == KeyState::Destroying && self.destruction.as_ref().is_none_or(|record| record.at_ms > now_ms)
     }
 
-    /// If it is pending deletion and the state version maintains such versions: the state whose upkeep it gets.
+    /// The state in which this version is maintained while it is pending deletion. `None` if it is not pending
+    /// deletion, or if the state version does not maintain such versions.
     pub(crate) fn pending_state(&self, cluster: &ClusterRecord) -> Option<KeyState> {
         (self.is_pending_deletion(cluster.time_ms) && cluster.has_pending_deletion()).then(|| self.state_before())
     }
 
-    /// The state that decides whether its shares are maintained and backed up, without regard to expiry.
+    /// The state that decides whether this version's shares are maintained and backed up, without regard to expiry.
     pub(crate) fn upkeep_state(&self, cluster: &ClusterRecord) -> KeyState {
         self.pending_state(cluster).unwrap_or(self.state)
     }
 
-    /// A backup does not hold the state before a deletion, so a restored version takes the strictest that fits.
+    /// The state that this version had before its deletion. A backup does not record it, so a restored version takes
+    /// the strictest state that fits.
     fn state_before(&self) -> KeyState {
         match (&self.destruction, &self.reason) {
             (Some(destruction), _) => destruction.before,
@@ -135,7 +138,8 @@ pub(super) fn check_not_deleted(tables: &impl Tables, key: &KeyRecord) -> Result
     Ok(())
 }
 
-/// A deleted key stops being so once its deletion is over, if a version that was deleted separately has come back.
+/// Whether the whole key counts as deleted. It stops counting once that deletion is over, if a version that was deleted
+/// separately has been undeleted.
 fn is_deleted(tables: &impl Tables, key: &KeyId) -> Result<bool, StoreFault> {
     let Some(covered) = DeletionStatus::of(tables, key)?.deleted else { return Ok(false) };
     let now_ms = records::cluster(tables)?.time_ms;

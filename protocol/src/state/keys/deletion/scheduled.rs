@@ -24,12 +24,12 @@ fn is_pending(tables: &impl Tables, key: &KeyRecord, selector: VersionSelector) 
     Ok(has_revocation && has_destruction && !is_in_use(tables, key, selector)?)
 }
 
-/// Whether the whole key is deleted in this way.
+/// Whether scheduled actions are deleting the whole key.
 pub(super) fn is_deleted(tables: &impl Tables, key: &KeyRecord) -> Result<bool, StoreFault> {
     is_pending(tables, key, VersionSelector::All)
 }
 
-/// Whether a version is deleted in this way, alone or with its key.
+/// Whether scheduled actions are deleting a version, alone or with its key.
 pub(crate) fn covers(tables: &impl Tables, key: &KeyRecord, version: KeyVersion) -> Result<bool, StoreFault> {
     Ok(is_deleted(tables, key)? || is_pending(tables, key, VersionSelector::Number(version))?)
 }
@@ -45,7 +45,8 @@ fn is_in_use(tables: &impl Tables, key: &KeyRecord, selector: VersionSelector) -
     Ok(version.state == KeyState::Active)
 }
 
-/// Lets the revocation of such a deletion lapse if the key was put back into use or locked.
+/// Refuses the revocation step of a scheduled deletion if the key was put back into use or locked. The step then
+/// lapses.
 pub(crate) fn check_revocation(tables: &impl Tables, key: &KeyRecord, action: &Scheduled) -> Result<(), Stop> {
     if !is_revocation(action) {
         return Ok(());
