@@ -15,7 +15,7 @@ use crate::sharing::escrow::custodian::{Custodian, Custody};
 use crate::sharing::escrow::dealing::{Dealing, Resharing, Target};
 use crate::sharing::escrow::envelope::OpeningKey;
 use crate::sharing::generate::ShareSecret;
-use crate::state::backup::snapshot::{Lineage, Snapshot};
+use crate::state::backup::snapshot::{Lineage, SavedKey, Snapshot};
 
 impl Manifest {
     /// The hash of the parts of a file.
@@ -30,9 +30,9 @@ impl Manifest {
 /// A manifest with the signatures of voters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SignedManifest {
-    /// What they signed.
+    /// The manifest that the voters signed.
     pub manifest: Manifest,
-    /// By voter.
+    /// The signature of each voter that signed.
     pub signatures: BTreeMap<NodeId, Signature>,
 }
 crate::wire_struct!(SignedManifest { manifest, signatures });
@@ -46,11 +46,12 @@ impl SignedManifest {
         self.verify_digest(followed, &snapshot.digest())
     }
 
-    /// Like [`Self::verify`], given the digest of the state in either format.
+    /// Checks that a majority of the cluster's voters signed for the state with this digest, in either format.
     pub(super) fn verify_digest(&self, followed: &Followed, state: &Digest) -> Result<(), Refusal> {
         let Self { manifest, signatures } = self;
-        let is_signed = |key: &PublicKey, signature: &Signature| manifest.is_signed_by(key, signature);
-        check_voters(followed, &manifest.origin, manifest.membership, signatures, is_signed)?;
+        check_voters(followed, &manifest.origin, manifest.membership, signatures, |key, signature| {
+            manifest.is_signed_by(key, signature)
+        })?;
         if *state != manifest.snapshot {
             return unverified("the keys, clients, policies or secrets differ from those that the voters signed for");
         }
@@ -77,9 +78,9 @@ pub(super) fn check_voters(
 /// One key version in a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Part {
-    /// The epoch that was dealt.
+    /// The certificate of the epoch that was dealt.
     pub certificate: KeyCertificate,
-    /// By holder. In a backup file, they are exactly as many as its threshold.
+    /// Each holder's dealing. A backup file has exactly as many as the version's threshold.
     pub dealings: BTreeMap<NodeId, Dealing>,
 }
 crate::wire_struct!(Part { certificate, dealings });
@@ -95,7 +96,7 @@ impl Part {
         Resharing { base: self.certificate.core.clone(), dealings: self.dealings.clone() }
     }
 
-    /// Whether it is an RSA version whose dealings are sound, but cannot be combined (`docs/spec/rsa.md`).
+    /// Whether the part is an RSA version whose dealings are sound, but cannot be combined (`docs/spec/rsa.md`).
     #[must_use]
     pub fn is_spoiled(&self, custody: &Custody) -> bool {
         self.resharing().is_spoiled(custody.numbered().map(|(number, ..)| number))
@@ -115,7 +116,7 @@ pub struct Archive {
     pub signed: SignedManifest,
     /// Keys, clients and rules.
     pub snapshot: Snapshot,
-    /// Ascending by key id and version.
+    /// The key versions, in ascending order of key id and version.
     pub parts: Vec<Part>,
 }
 crate::wire_struct!(Archive { lineage, signed, snapshot, parts });
@@ -129,7 +130,8 @@ impl Archive {
         self.verify_as(&self.snapshot.digest(), progress)
     }
 
-    /// `state` is the digest of the snapshot, or of the state that it was taken from.
+    /// Checks everything that needs no private key. `state` is the digest of the snapshot, or of the state that it was
+    /// taken from.
     pub(super) fn verify_as(&self, state: &Digest, progress: &mut dyn FnMut()) -> Result<VerifiedArchive<'_>, Refusal> {
         let followed = self.lineage.follow()?;
         let manifest = &self.signed.manifest;
@@ -157,25 +159,7 @@ impl Archive {
         let verified = VerifiedArchive { archive: self, custody, followed, target };
         let keys = self.snapshot.keys.iter().map(|key| (key.record.id, key)).collect_map();
         for part in &self.parts {
-            let core = &part.certificate.core;
-            let members = |version| verified.followed.at(version).map(|membership| &membership.members);
-            if let Err(error) = part.certificate.verify_under(&manifest.origin.cluster, members) {
-                return unverified(format!("{}: {error}", part.label()));
-            }
-            let key = keys.get(&core.key).filter(|key| key.record.name == core.name);
-            if key
-                .and_then(|key| key.versions.get(&core.version))
-                .is_none_or(|saved| saved.public_key != core.public_key)
-            {
-                return unverified(format!("{} is not the one in the snapshot", part.label()));
-            }
-            let sharing = part.resharing().result(&verified.target).map_err(|bad| verified.blame(part, &bad))?;
-            if sharing.threshold != custody.threshold {
-                return unverified(format!(
-                    "{} was dealt with another threshold than the custodians have",
-                    part.label()
-                ));
-            }
+            verified.check_part(part, keys.get(&part.certificate.core.key).copied())?;
             progress();
         }
         Ok(verified)
@@ -198,13 +182,13 @@ impl<'a> VerifiedArchive<'a> {
         self.archive
     }
 
-    /// Its custodians.
+    /// The backup's custodians.
     #[must_use]
     pub const fn custody(&self) -> &'a Custody {
         self.custody
     }
 
-    /// The name of a node of its cluster.
+    /// The name of a node of the cluster that made the backup.
     #[must_use]
     pub fn node_name(&self, node: NodeId) -> String {
         self.followed.member(node).map_or_else(|| format!("node {node}"), |member| member.name.to_string())
@@ -256,6 +240,25 @@ impl<'a> VerifiedArchive<'a> {
         let manifest = self.archive.signed.manifest.clone();
         let signature = key.sign_tagged(RECEIPT, &manifest.origin.cluster, manifest.digest().as_bytes());
         Ok(Receipt { manifest, custodian: self.custodian(key)?.0, signature })
+    }
+
+    /// Checks a part's certificate, that `saved`, the snapshot's key with its id, has this version, and that its
+    /// dealings give the custodians a sharing with their threshold.
+    fn check_part(&self, part: &Part, saved: Option<&SavedKey>) -> Result<(), Refusal> {
+        let core = &part.certificate.core;
+        let members = |version| self.followed.at(version).map(|membership| &membership.members);
+        if let Err(error) = part.certificate.verify_under(&self.target.cluster, members) {
+            return unverified(format!("{}: {error}", part.label()));
+        }
+        let version = saved.filter(|key| key.record.name == core.name).and_then(|key| key.versions.get(&core.version));
+        if version.is_none_or(|version| version.public_key != core.public_key) {
+            return unverified(format!("{} is not the one in the snapshot", part.label()));
+        }
+        let sharing = part.resharing().result(&self.target).map_err(|bad| self.blame(part, &bad))?;
+        if sharing.threshold != self.custody.threshold {
+            return unverified(format!("{} was dealt with another threshold than the custodians have", part.label()));
+        }
+        Ok(())
     }
 
     fn blame(&self, part: &Part, dealers: &[NodeId]) -> Refusal {

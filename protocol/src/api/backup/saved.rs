@@ -14,7 +14,7 @@ use crate::model::lifecycle::KeyState;
 use crate::state::backup::additions::{Additions, KeyAdditions, RuleAdditions};
 use crate::state::backup::increment::{Increment, KeyEntry, RulesEntry, SecretEntry};
 use crate::state::backup::restore::supplement::{KeyExtras, Supplement, SupplementAdditions};
-use crate::state::backup::snapshot::{SavedKey, SavedVersion, Snapshot};
+use crate::state::backup::snapshot::{SavedKey, SavedVersion, Snapshot, is_kept};
 use crate::state::backup::updates::Updater;
 
 /// Where a state comes from.
@@ -22,7 +22,7 @@ use crate::state::backup::updates::Updater;
 pub enum Provenance {
     /// A backup file.
     File {
-        /// Its id.
+        /// The backup's id.
         backup: Digest,
         /// The versions that too few holders dealt.
         omitted: BTreeSet<VersionId>,
@@ -31,7 +31,7 @@ pub enum Provenance {
     Folder,
     /// The directory of a stopped node.
     Directory {
-        /// The Raft term of its last entry; 0 if the handover does not say.
+        /// The Raft term of the node's last entry; 0 if the handover does not say.
         term: u64,
     },
 }
@@ -45,20 +45,20 @@ impl Provenance {
 /// The state of a lost cluster.
 #[derive(Debug, Clone)]
 pub struct SavedState {
-    /// Where in its history the state was saved.
+    /// The point in the cluster's history at which the state was saved.
     pub origin: Origin,
     /// Keys, clients, rules and secrets.
     pub snapshot: Snapshot,
     /// What a snapshot cannot hold.
     pub supplement: Supplement,
-    /// Where it comes from.
+    /// The kind of backup that the state comes from.
     pub provenance: Provenance,
-    /// What followed it, if its dealer chose an earlier state than the newest.
+    /// The changes that followed this state, if its dealer chose an earlier state than the newest.
     pub later: Option<LaterChanges>,
-    /// Whether the custodians changed after it.
+    /// Whether the custodians changed after this state.
     has_outdated_custodians: bool,
     staged: BTreeMap<KeyId, (KeyVersion, SavedVersion)>,
-    /// What it knows of and does not bring back.
+    /// Notes on what the state mentions but does not bring back.
     losses: Vec<String>,
 }
 
@@ -75,7 +75,7 @@ impl SavedState {
     /// Converts a full snapshot, whether a folder, a file or a directory held it.
     ///
     /// # Errors
-    /// `verification_failed` if it is only a part.
+    /// `verification_failed` if the increment is not a full snapshot.
     pub fn of_increment(origin: Origin, increment: Increment, provenance: Provenance) -> Result<Self, Refusal> {
         let Increment { rules, keys, secrets, secret_metadata, generations, catalog, additions, clients } = increment;
         let Some(RulesEntry { mut snapshot, settings, lost_names, tenancy }) = rules else {
@@ -87,7 +87,7 @@ impl SavedState {
         let RuleAdditions { next_custodians, mut steps, owners, mount_keys } = added_rules.unwrap_or_default();
         steps.retain(|step| !matches!(step, RestoreStep::CustodyChange(_)));
         for step in &mut steps {
-            // That number is of the cluster before the saved one.
+            // The action's number belongs to the cluster from which the saved one was itself restored.
             if let RestoreStep::Schedule(lost) = step {
                 lost.number = None;
             }
@@ -159,7 +159,7 @@ impl SavedState {
         Updater::new(&mut self.snapshot).with_supplement(&mut self.supplement)
     }
 
-    /// For a strict restore: no backup goes to custodians who were replaced later.
+    /// Drops the custodians if they were replaced after this state, so that a strict restore sends no backup to them.
     pub fn drop_outdated_custodians(&mut self) {
         if self.has_outdated_custodians {
             self.updater().forget_custodians();
@@ -175,7 +175,7 @@ impl SavedState {
         self.supplement.additions.steps.extend(later.steps(index));
         self.has_outdated_custodians = later.has_other_custodians;
         if later.has_other_custodians {
-            // It may have been cancelled.
+            // The pending change may have been cancelled since.
             self.supplement.additions.next_custodians = None;
         }
         let lists = Lists::of_mounts(self.supplement.tenancy.mounts.values());
@@ -206,7 +206,8 @@ impl SavedState {
         }
     }
 
-    /// A staged version that was dealt may have been promoted since, and counts as that. Any other has served nothing.
+    /// Promotes each staged version that was dealt, since the old cluster may have promoted it too. A staged version
+    /// that nobody dealt has served nothing.
     pub(super) fn promote_staged(&mut self, dealt: &BTreeSet<VersionId>) {
         for key in &mut self.snapshot.keys {
             let id = key.record.id;
@@ -231,8 +232,8 @@ impl SavedState {
     /// have had.
     fn give_up_undealt(&mut self, dealt: &BTreeSet<VersionId>) {
         for SavedKey { record, versions, included, .. } in &mut self.snapshot.keys {
-            let was_kept = versions.values().any(|saved| saved.is_restorable(false));
-            for (number, saved) in versions.iter_mut().filter(|(_, saved)| saved.is_restorable(true)) {
+            let was_kept = versions.values().any(|saved| is_kept(saved.state));
+            for (number, saved) in versions.iter_mut().filter(|(_, saved)| saved.is_live()) {
                 let id = (record.id, *number);
                 let name = &record.name;
                 self.losses.push(match &self.provenance {
@@ -249,7 +250,7 @@ impl SavedState {
                 });
                 saved.state = KeyState::Destroyed;
             }
-            if was_kept && !versions.values().any(|saved| saved.is_restorable(true)) {
+            if was_kept && !versions.values().any(|saved| saved.is_live()) {
                 self.supplement.additions.steps.push(RestoreStep::LostKey(record.name.clone()));
             }
         }
@@ -272,38 +273,7 @@ pub fn choose(
         states.iter().enumerate().filter(|(_, (_, state))| state.term().is_none() || state.term() == last_term);
     let (position, _) = candidates.max_by_key(|(_, (_, state))| (state.origin.index, state.term().is_none()))?;
     let (name, mut chosen) = states.remove(position);
-    let mut notes = Vec::new();
-    if chosen.term().is_some() {
-        let own = chosen.snapshot.clone();
-        let own_next = chosen.supplement.additions.next_custodians.clone();
-        for (other, SavedState { snapshot, supplement, .. }) in &states {
-            let mut differences = differences(&own, snapshot);
-            let Supplement { keys, settings, tenancy, .. } = &chosen.supplement;
-            if (keys, settings, tenancy) != (&supplement.keys, &supplement.settings, &supplement.tenancy)
-                || chosen.supplement.additions.mount_keys != supplement.additions.mount_keys
-            {
-                differences.push("deletion rules, settings, tenants, login roles or mounts".to_owned());
-            }
-            if chosen.supplement.additions.owners != supplement.additions.owners {
-                differences.push("ACL policies or auth methods".to_owned());
-            }
-            if chosen.supplement.clients != supplement.clients {
-                differences.push("suspended or removed clients".to_owned());
-            }
-            if !differences.is_empty() {
-                notes.push(format!("{name} is newer than {other}, and is followed for: {}", differences.join(", ")));
-            }
-            if (&snapshot.custody, &snapshot.custodians) != (&own.custody, &own.custodians)
-                || supplement.additions.next_custodians != own_next
-            {
-                chosen.updater().forget_custodians();
-                notes.push(format!("{name} and {other} name different custodians, so none are restored"));
-            }
-            let included: BTreeSet<_> =
-                snapshot.keys.iter().filter(|key| key.included).map(|key| key.record.id).collect();
-            chosen.snapshot.keys.iter_mut().for_each(|key| key.included &= included.contains(&key.record.id));
-        }
-    }
+    let mut notes = if chosen.term().is_some() { cross_check(&name, &mut chosen, &states) } else { Vec::new() };
     chosen.promote_staged(dealt);
     // A custodian's copy of the folder may end earlier than another's.
     let others = states.into_iter().filter(|(_, state)| state.origin.index == chosen.origin.index);
@@ -312,6 +282,47 @@ pub fn choose(
     chosen.give_up_undealt(dealt);
     notes.append(&mut chosen.losses);
     Some((position, chosen, notes))
+}
+
+/// Compares the state from the directory of node `name` with those of the other dealers. Keeps its custodians and
+/// inclusions only where all agree, and returns notes on the differences.
+fn cross_check(name: &str, chosen: &mut SavedState, others: &[(String, SavedState)]) -> Vec<String> {
+    let own = chosen.snapshot.clone();
+    let own_next = chosen.supplement.additions.next_custodians.clone();
+    let mut notes = Vec::new();
+    for (other, SavedState { snapshot, supplement, .. }) in others {
+        let mut differences = differences(&own, snapshot);
+        differences.extend(supplement_differences(&chosen.supplement, supplement));
+        if !differences.is_empty() {
+            notes.push(format!("{name} is newer than {other}, and is followed for: {}", differences.join(", ")));
+        }
+        if (&snapshot.custody, &snapshot.custodians) != (&own.custody, &own.custodians)
+            || supplement.additions.next_custodians != own_next
+        {
+            chosen.updater().forget_custodians();
+            notes.push(format!("{name} and {other} name different custodians, so none are restored"));
+        }
+        let included: BTreeSet<_> = snapshot.keys.iter().filter(|key| key.included).map(|key| key.record.id).collect();
+        chosen.snapshot.keys.iter_mut().for_each(|key| key.included &= included.contains(&key.record.id));
+    }
+    notes
+}
+
+/// The kinds of state in which two supplements differ.
+fn supplement_differences(new: &Supplement, old: &Supplement) -> Vec<String> {
+    let mut differences = Vec::new();
+    if (&new.keys, &new.settings, &new.tenancy) != (&old.keys, &old.settings, &old.tenancy)
+        || new.additions.mount_keys != old.additions.mount_keys
+    {
+        differences.push("deletion rules, settings, tenants, login roles or mounts".to_owned());
+    }
+    if new.additions.owners != old.additions.owners {
+        differences.push("ACL policies or auth methods".to_owned());
+    }
+    if new.clients != old.clients {
+        differences.push("suspended or removed clients".to_owned());
+    }
+    differences
 }
 
 /// The keys that are new or changed in `new`, and all clients, rules and secrets that differ.

@@ -29,7 +29,7 @@ pub struct CertificateCore {
     pub cluster: ClusterId,
     /// The key.
     pub key: KeyId,
-    /// Its name.
+    /// The key's name.
     pub name: Name,
     /// The version.
     pub version: KeyVersion,
@@ -90,7 +90,7 @@ impl CertificateCore {
             VerifyingKey::from_parts(suite, public.public_key.as_ref(), &public.holder_keys)
         }, Rsa => self.rsa_sharing().ok()?.verifying_key().ok())
     }
-    /// Decodes its public key and verifying shares; none if words are missing or malformed.
+    /// Decodes the public key and verifying shares; `None` if words are missing or malformed.
     pub(crate) fn public_shares<G: Group>(&self) -> Option<PublicShares<G>> {
         PublicShares::from_words(&self.roster, self.public_key, &self.verifying_shares)
     }
@@ -98,7 +98,7 @@ impl CertificateCore {
     pub(crate) fn share_in<G: Group>(&self, node: NodeId) -> Option<G::Encoding> {
         self.public_shares::<G>()?.of(node)
     }
-    /// Whether it has exactly the words that its suite and roster call for.
+    /// Whether `verifying_shares` has exactly the words that the suite and roster call for.
     pub(crate) fn has_all_words(&self) -> bool {
         let suite = self.key.suite();
         let holder_keys = in_group!(suite,
@@ -109,6 +109,15 @@ impl CertificateCore {
             if suite.spec().has_holder_keys { quorum::is_well_formed(&keys) } else { keys.is_empty() }
         })
     }
+    /// Whether the roster, holders, threshold and verifying shares fit together.
+    fn is_well_formed(&self) -> bool {
+        let distinct: BTreeSet<NodeId> = self.roster.iter().copied().collect();
+        distinct.len() == self.roster.len()
+            && self.has_all_words()
+            && Threshold::new(self.threshold.get(), self.roster.len()) == Some(self.threshold)
+            && enough_holders(&self.roster, &self.holders, self.threshold)
+    }
+
     /// The verifying share of a node of the roster; on a Weierstrass curve, its x coordinate. None for RSA.
     #[must_use]
     pub fn verifying_share(&self, node: NodeId) -> Option<&[u8; 32]> {
@@ -188,9 +197,9 @@ crate::wire_struct!(KeyCertificate { core, ready, activated, activation, heads }
 /// Why a certificate is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CertificateError {
-    /// It was made for another cluster or under another membership.
+    /// The certificate was made for another cluster or under another membership.
     Foreign,
-    /// It names a version of the membership that is not known here.
+    /// The certificate names a membership version that the verifier does not know.
     Membership(u64),
     /// Roster, holders, threshold and verifying shares do not fit together.
     Shape,
@@ -226,8 +235,8 @@ impl std::fmt::Display for CertificateError {
 impl std::error::Error for CertificateError {}
 
 impl KeyCertificate {
-    /// Whether it has enough ACTIVATED votes and head signatures. [`KeyCertificate::verify`] checks that they are
-    /// valid.
+    /// Whether the certificate has enough ACTIVATED votes and head signatures. [`KeyCertificate::verify`] checks that
+    /// they are valid.
     #[must_use]
     pub fn is_complete(&self, voters: usize) -> bool {
         self.activated.len() >= self.core.threshold.get() && self.heads.len() > voters / 2
@@ -265,12 +274,7 @@ impl KeyCertificate {
         let at = |version: u64| members(version).ok_or(CertificateError::Membership(version));
         let begun = at(core.membership)?;
         let activated = at(activated)?;
-        let roster: BTreeSet<NodeId> = core.roster.iter().copied().collect();
-        let shape = roster.len() == core.roster.len()
-            && core.has_all_words()
-            && Threshold::new(core.threshold.get(), core.roster.len()) == Some(core.threshold)
-            && enough_holders(&core.roster, &core.holders, core.threshold);
-        if !shape {
+        if !core.is_well_formed() {
             return Err(CertificateError::Shape);
         }
         self.verify_votes(begun)?;

@@ -36,7 +36,7 @@ pub(crate) fn words(threshold: Threshold, digests: impl Iterator<Item = Word>) -
     [first].into_iter().chain(digests).collect()
 }
 
-/// The threshold and the digests.
+/// Parses the words of a public key into the threshold and the digests of the holders' keys.
 fn read(words: &[Word]) -> Option<(usize, &[Word])> {
     let ([padding @ .., t], digests) = words.split_first()?;
     let threshold = Threshold::new((*t).into(), digests.len())?;
@@ -67,15 +67,17 @@ pub(super) fn verifies(key: &VerifyingKey, message: &[u8], parts: &[u8]) -> bool
     let (Some((t, digests)), (parts, [])) = (quorum_of(key), parts.as_chunks::<PART_BYTES>()) else { return false };
     let indices: Option<Vec<usize>> = parts.iter().map(|part| holder_index(digests, part)).collect();
     let signed = signed(key, message);
-    let is_valid = |part: &[u8; PART_BYTES]| {
-        let (public, signature) = part.split_at(KEY_BYTES);
-        let public = EncodedVerifyingKey::<MlDsa65>::try_from(public).ok();
-        public.zip(ml_dsa::Signature::try_from(signature).ok()).is_some_and(|(public, signature)| {
-            ml_dsa::VerifyingKey::<MlDsa65>::decode(&public).verify_with_context(&signed, &[], &signature)
-        })
-    };
     indices.is_some_and(|indices| indices.len() == t && indices.is_sorted_by(|a, b| a < b))
-        && parts.iter().all(is_valid)
+        && parts.iter().all(|part| is_valid_part(part, &signed))
+}
+
+/// Whether a part's signature over `signed` verifies under the ML-DSA key in that part.
+fn is_valid_part(part: &[u8; PART_BYTES], signed: &[u8]) -> bool {
+    let (public, signature) = part.split_at(KEY_BYTES);
+    let public = EncodedVerifyingKey::<MlDsa65>::try_from(public).ok();
+    public.zip(ml_dsa::Signature::try_from(signature).ok()).is_some_and(|(public, signature)| {
+        ml_dsa::VerifyingKey::<MlDsa65>::decode(&public).verify_with_context(signed, &[], &signature)
+    })
 }
 
 /// Joins the holders' parts in the order that verifiers expect.
@@ -105,7 +107,7 @@ impl HolderKey {
         Sha256::digest(self.public.as_slice()).into()
     }
 
-    /// Whether the public key lists it.
+    /// Whether the hybrid public key lists this holder's key.
     pub(crate) fn is_part_of(&self, key: &VerifyingKey) -> bool {
         quorum_of(key).is_some_and(|(_, digests)| digests.contains(&self.digest()))
     }

@@ -33,13 +33,13 @@ const RESHARE: &str = "reshare key";
 /// A key's backup status.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Inclusion {
-    /// The state time from which it is included, or `None` if it is not.
+    /// The state time from which the key is included in backups, or `None` if it is not included.
     pub from_ms: Option<u64>,
-    /// Whether a backup of it was ever authorised. Neither refresh nor destruction reaches that copy.
+    /// Whether a backup of the key was ever authorised. Neither refresh nor destruction reaches that copy.
     pub exported: bool,
-    /// The newest good backup that has it.
+    /// The newest good backup that holds the key.
     pub saved: Option<Saved>,
-    /// The state time just before a secret was last stored under it.
+    /// The state time just before a secret was last stored under the key.
     pub secrets_ms: Option<u64>,
 }
 crate::wire_struct!(Inclusion { from_ms, exported, saved, secrets_ms });
@@ -66,13 +66,13 @@ impl Inclusion {
 /// What a good backup holds of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Saved {
-    /// The entry that began the backup.
+    /// The log index of the entry that began the backup.
     pub index: u64,
-    /// When its snapshot was taken, in state time.
+    /// The state time at which the backup's snapshot was taken.
     pub time_ms: u64,
-    /// The digest of its custodians.
+    /// The digest of the backup's custodians.
     pub custody: Digest,
-    /// The versions in it.
+    /// The key's versions in the backup.
     pub versions: BTreeSet<KeyVersion>,
 }
 crate::wire_struct!(Saved { index, time_ms, custody, versions });
@@ -80,15 +80,15 @@ crate::wire_struct!(Saved { index, time_ms, custody, versions });
 /// An authorised backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupRecord {
-    /// The digest of its request.
+    /// The backup's id: the digest of the request that began it.
     pub id: Digest,
-    /// The client that may collect it.
+    /// The client that may collect the backup.
     pub client: PublicKey,
-    /// Its custodians.
+    /// The custodians that the backup is dealt to.
     pub custody: Custody,
-    /// The entry that began it.
+    /// The log index of the entry that began the backup.
     pub index: u64,
-    /// When it began, in state time.
+    /// The state time at which the backup began.
     pub begun_ms: u64,
     /// The manifest that each custodian has signed for.
     pub receipts: BTreeMap<NodeId, Digest>,
@@ -219,8 +219,11 @@ impl Handler for BackupCommand {
         match self {
             Self::Register(custodian) => custody::register(tables, custodian).map(|()| Change::Custodians),
             Self::SetCustodians(custody) => {
-                let is_relied_on = !included_keys(tables, u64::MAX)?.is_empty();
-                custody::set(tables, cluster, custody, is_relied_on)?;
+                let onset = match included_keys(tables, u64::MAX)?.as_slice() {
+                    [] => custody::Onset::AtOnce,
+                    _ => custody::Onset::AfterDelay,
+                };
+                custody::set(tables, cluster, custody, onset)?;
                 inclusions::include_data_keys(tables, cx).map(|()| Change::Custodians)
             }
             Self::CancelCustodians => custody::cancel(tables, cluster).map(|()| Change::Custodians),
@@ -229,9 +232,8 @@ impl Handler for BackupCommand {
                 inclusions::change(tables, cluster, &key, self)?;
                 Ok(Change::BackupInclusion { key: key.id })
             }
-            Self::Begin | Self::BeginUnattended => {
-                begin(tables, cx, *self == Self::BeginUnattended).map(|()| Change::BackupBegun)
-            }
+            Self::Begin => begin(tables, cx, Attendance::Attended).map(|()| Change::BackupBegun),
+            Self::BeginUnattended => begin(tables, cx, Attendance::Unattended).map(|()| Change::BackupBegun),
             Self::Confirm(receipt) => confirm(tables, cluster, receipt).map(|()| Change::BackupConfirmed),
             Self::Show { .. }
             | Self::Certificates { .. }
@@ -316,8 +318,17 @@ pub(crate) fn retime(tables: &mut Transaction<'_>, shift: clock::Shift) -> Resul
     Ok(())
 }
 
-/// Begins a backup, and records the versions that holders may deal for it. An unattended one has no key's approvals.
-fn begin(tables: &mut Transaction<'_>, cx: &Execution<'_>, is_unattended: bool) -> Result<(), Stop> {
+/// Whether the request that begins a backup has collected the approvals that its keys require.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Attendance {
+    /// The request has the approvals of every key that it covers.
+    Attended,
+    /// The request has no key's approvals, so keys that require any are left out.
+    Unattended,
+}
+
+/// Begins a backup, and records the versions that holders may deal for it.
+fn begin(tables: &mut Transaction<'_>, cx: &Execution<'_>, attendance: Attendance) -> Result<(), Stop> {
     let &Execution { cluster, index, client, request, .. } = cx;
     let id = request.digest();
     let custody = custody::required(tables, cluster.time_ms)?.current;
@@ -334,7 +345,7 @@ fn begin(tables: &mut Transaction<'_>, cx: &Execution<'_>, is_unattended: bool) 
         versions.retain(|number| Some(*number) != staged);
         match reshare_approvals(tables, &asker, key, &circumstances)? {
             Err(refusal) => forbidden = Some(refusal),
-            Ok(approvals) if is_unattended && !approvals.is_empty() => {
+            Ok(approvals) if attendance == Attendance::Unattended && !approvals.is_empty() => {
                 let message = format!("every included key needs approvals, such as `{name}`");
                 forbidden = Some(Refusal::new(ErrorCode::WrongState, message));
             }
@@ -396,6 +407,8 @@ pub(super) fn take_contents(
     Ok(contents)
 }
 
+/// Records a custodian's receipt. Once all custodians have signed for the same manifest, marks the backup's key
+/// versions as saved.
 fn confirm(tables: &mut Transaction<'_>, cluster: &ClusterRecord, receipt: &Receipt) -> Result<(), Stop> {
     let manifest = &receipt.manifest;
     if manifest.origin.cluster != cluster.cluster {

@@ -118,7 +118,7 @@ pub(super) fn add_version(
     begin_successor(tables, cluster, key, plan, expires_ms, |before| Placement::rotated(plan, absent, before))
 }
 
-/// A scheduled rotation, which keeps the holders and the awaited nodes. Nothing is written when it is refused.
+/// Begins a scheduled rotation, which keeps the holders and the awaited nodes. Writes nothing if it is refused.
 pub(crate) fn renew(
     tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
@@ -160,7 +160,7 @@ fn begin_successor(
     let state = deleted_in_use.unwrap_or_else(|| before.state_at(cluster.time_ms));
     // The current version is rotated if it was reopened, or if its successor could not be restored.
     if !matches!(state, KeyState::Active | KeyState::Suspended | KeyState::Expired | KeyState::Rotated) {
-        return refuse(ErrorCode::WrongState, format!("key `{}` is {state}: it is not rotated", key.name));
+        return refuse(ErrorCode::WrongState, format!("key `{}` is {state}: it cannot be rotated", key.name));
     }
     let placement = place(&before)?;
     classes::check_plan(tables, &key, &placement, &before)?;
@@ -188,7 +188,7 @@ fn check_idle(tables: &impl Tables, cluster: &ClusterRecord, key: &KeyRecord) ->
         None => return Ok(()),
         Some(running) if running.ceremony.is_import() => "is being imported",
         Some(running) if running.moved.is_none() => "is being made",
-        // Nobody asked for this one, so it must not make a request fail.
+        // The cluster began this redistribution by itself, so it must not make a client's request fail.
         Some(running) if running.trigger.is_own() && Rules::of(cluster.state_version)?.rotates_during_upkeep => {
             return Ok(());
         }
