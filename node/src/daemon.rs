@@ -50,7 +50,7 @@ use crate::config::Config;
 use crate::core::consensus::boots::{Arrival, PeerBoots};
 use crate::core::consensus::store_identity::{last_boot, open_store};
 use crate::core::disk::DiskHealth;
-use crate::core::types::{EntryBytes, LeaderId, OutcomeBytes, Priority, Surroundings, no_tpm};
+use crate::core::types::{EntryBytes, Environment, LeaderId, OutcomeBytes, Priority, no_tpm};
 use crate::core::{Core, Parts};
 use crate::harden::harden_process;
 use crate::host::Host;
@@ -91,7 +91,7 @@ pub struct System {
     tpm: Option<Arc<tokio::sync::Mutex<Tpm>>>,
 }
 
-impl Surroundings for System {
+impl Environment for System {
     type Rng = OsRng;
 
     fn now_ms(&self) -> u64 {
@@ -271,11 +271,11 @@ pub fn run_until(path: &Path, ticket: Option<&Path>, task: Task) -> Result<(), S
 /// A scrub cannot be interrupted, and keeps the store open. All that was acknowledged is synced, so the process may just end.
 #[expect(unsafe_code, reason = "`process::exit` would run RocksDB's destructors while it works")]
 fn close(closing: Closing, result: &Result<(), String>) {
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const TIMEOUT: Duration = Duration::from_secs(10);
     let (closed, waiting) = std::sync::mpsc::channel::<()>();
     let failure = result.clone().err();
     let _ = std::thread::Builder::new().spawn(move || {
-        if waiting.recv_timeout(PATIENCE) == Err(std::sync::mpsc::RecvTimeoutError::Timeout) {
+        if waiting.recv_timeout(TIMEOUT) == Err(std::sync::mpsc::RecvTimeoutError::Timeout) {
             failure.iter().for_each(|reason| tracing::error!(%reason, "the node has failed"));
             tracing::info!("stopping without waiting for the store to close");
             // SAFETY: `_exit` has no preconditions.
@@ -351,7 +351,7 @@ async fn serve(
         boot,
         store,
         transport,
-        surroundings: System { host: Arc::new(host), overrides, scrubber, tpm },
+        env: System { host: Arc::new(host), overrides, scrubber, tpm },
         vault: Box::new(vault),
         timing: config.timing(),
         usage_bytes: config.usage_log_max_mib.saturating_mul(1 << 20),

@@ -8,13 +8,13 @@ use symbolon_protocol::state::view::{Check, Level};
 use symbolon_rpc::serve::listens;
 
 /// How long a connection to itself may take.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Connects to both of its own addresses.
 pub async fn ports(me: &Member) -> Check {
     let peer = &me.peer_address;
     let client = &me.client_address;
-    let (peers, clients) = tokio::join!(listens(peer, me.key, PATIENCE), listens(client, me.key, PATIENCE));
+    let (peers, clients) = tokio::join!(listens(peer, me.key, TIMEOUT), listens(client, me.key, TIMEOUT));
     let silent: Vec<String> = [("peers", peer, peers), ("clients", client, clients)]
         .into_iter()
         .filter_map(|(who, address, answer)| Some(format!("{address} for {who}: {}", why(&answer.err()?))))
@@ -29,7 +29,7 @@ pub async fn ports(me: &Member) -> Check {
 
 fn why(error: &io::Error) -> String {
     match error.kind() {
-        io::ErrorKind::TimedOut => format!("no response within {} s", PATIENCE.as_secs()),
+        io::ErrorKind::TimedOut => format!("no response within {} s", TIMEOUT.as_secs()),
         io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => "a different service answered".to_owned(),
         _ => error.to_string(),
     }
@@ -57,7 +57,7 @@ mod tests {
         for configuration in configurations {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             addresses.push(listener.local_addr().unwrap().to_string());
-            let limits = AcceptLimits { max_connections: 4, max_per_ip: 4, handshake_timeout: PATIENCE };
+            let limits = AcceptLimits { max_connections: 4, max_per_ip: 4, handshake_timeout: TIMEOUT };
             let mut connections = incoming(listener, TlsAcceptor::from(configuration), limits);
             tokio::spawn(async move { while connections.next().await.is_some() {} });
         }

@@ -203,10 +203,10 @@ pub fn observed_channel(
 /// and the connection is closed.
 ///
 /// # Errors
-/// Why it does not: `TimedOut` after `patience`, `InvalidData` or `UnexpectedEof` when something else answers.
-pub async fn listens(address: &str, key: PublicKey, patience: Duration) -> io::Result<()> {
+/// Why it does not: `TimedOut` after `time_limit`, `InvalidData` or `UnexpectedEof` when something else answers.
+pub async fn listens(address: &str, key: PublicKey, time_limit: Duration) -> io::Result<()> {
     let config = tls::client_config(tls::only([key])).map_err(io::Error::other)?;
-    timeout(patience, connect(address, &TlsConnector::from(config), patience)).await?.map(drop)
+    timeout(time_limit, connect(address, &TlsConnector::from(config), time_limit)).await?.map(drop)
 }
 
 pub(crate) async fn connect(

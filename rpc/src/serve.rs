@@ -24,7 +24,7 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::transport::Server;
 use tonic::transport::server::Connected;
 
-use crate::anonymous::{self, Account, Budget, Standing};
+use crate::anonymous::{self, Account, Admission, Budget};
 pub use crate::connect::{channel, listens};
 use crate::tls::{self, ALPN_H2};
 
@@ -71,7 +71,7 @@ pub struct PeerInfo {
     /// What the connection is charged to until it authenticates.
     pub account: Account,
     /// Places for requests that come in streams: however many of these it opens, a connection has as many as it has for calls.
-    pub(crate) places: Arc<Semaphore>,
+    pub(crate) permits: Arc<Semaphore>,
 }
 
 /// Connections of `listener` whose handshake is done. The stream yields no errors, and ends only with the runtime; the
@@ -99,7 +99,7 @@ pub fn incoming_anonymous(
     let budget = Budget::new(limits.max_connections.div_ceil(4).min(anonymous::CONNECTIONS));
     incoming(listener, acceptor, limits).map(move |connection| {
         let mut connection = connection?;
-        (connection.info.account, connection.standing) = budget.open(source_of(connection.info.remote.ip()));
+        (connection.info.account, connection.admission) = budget.open(source_of(connection.info.remote.ip()));
         Ok(connection)
     })
 }
@@ -114,7 +114,7 @@ async fn accept_loop(
     let sources = Sources::new(limits.max_per_ip);
     let mut handshakes = Handshakes::new(limits.max_connections.div_ceil(2).min(MAX_HANDSHAKES));
     let identities = Sources::new(MAX_PER_IDENTITY);
-    let door = Door { acceptor, identities, deadline: limits.handshake_timeout, ready: ready.clone() };
+    let handshaker = Handshaker { acceptor, identities, deadline: limits.handshake_timeout, ready: ready.clone() };
     let mut failing = false;
     loop {
         // The slot comes first, so that nothing is accepted that cannot be served.
@@ -145,7 +145,7 @@ async fn accept_loop(
             tracing::debug!(%remote, "too many connections from this address");
             continue;
         };
-        handshakes.begin(door.clone().admit(tcp, remote, slot, source));
+        handshakes.begin(handshaker.clone().admit(tcp, remote, slot, source));
     }
 }
 
@@ -177,14 +177,14 @@ impl Handshakes {
 
 /// What becomes of an accepted connection.
 #[derive(Clone)]
-struct Door {
+struct Handshaker {
     acceptor: TlsAcceptor,
     identities: Arc<Sources<[u8; 32]>>,
     deadline: Duration,
     ready: mpsc::Sender<io::Result<Conn>>,
 }
 
-impl Door {
+impl Handshaker {
     /// Shakes hands and hands the connection on.
     async fn admit(self, tcp: TcpStream, remote: SocketAddr, slot: OwnedSemaphorePermit, source: Source<IpAddr>) {
         let (tls, peer) = match handshake(tcp, &self.acceptor, self.deadline).await {
@@ -203,8 +203,8 @@ impl Door {
         let preface = Preface { missing: PREFACE_BYTES, deadline: Box::pin(sleep(self.deadline)) };
         let connection = Conn {
             tls,
-            info: PeerInfo { remote, peer, account: Account::default(), places: Arc::new(Semaphore::new(STREAMED)) },
-            standing: Standing::Admitted,
+            info: PeerInfo { remote, peer, account: Account::default(), permits: Arc::new(Semaphore::new(STREAMED)) },
+            admission: Admission::Admitted,
             preface: Some(preface),
             _slot: slot,
             _source: source,
@@ -292,7 +292,7 @@ struct Preface {
 pub struct Conn {
     tls: TlsStream<TcpStream>,
     info: PeerInfo,
-    standing: Standing,
+    admission: Admission,
     preface: Option<Preface>,
     _slot: OwnedSemaphorePermit,
     _source: Source<IpAddr>,
@@ -308,7 +308,7 @@ impl Connected for Conn {
 
 impl AsyncRead for Conn {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        self.standing.check(cx)?;
+        self.admission.check(cx)?;
         let before = buf.filled().len();
         let polled = Pin::new(&mut self.tls).poll_read(cx, buf);
         let read = buf.filled().len().saturating_sub(before);
@@ -330,7 +330,7 @@ impl AsyncRead for Conn {
 
 impl AsyncWrite for Conn {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        self.standing.check(cx)?;
+        self.admission.check(cx)?;
         Pin::new(&mut self.tls).poll_write(cx, buf)
     }
     fn poll_write_vectored(
@@ -338,18 +338,18 @@ impl AsyncWrite for Conn {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.standing.check(cx)?;
+        self.admission.check(cx)?;
         Pin::new(&mut self.tls).poll_write_vectored(cx, bufs)
     }
     fn is_write_vectored(&self) -> bool {
         self.tls.is_write_vectored()
     }
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.standing.check(cx)?;
+        self.admission.check(cx)?;
         Pin::new(&mut self.tls).poll_flush(cx)
     }
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.standing.check(cx)?;
+        self.admission.check(cx)?;
         Pin::new(&mut self.tls).poll_shutdown(cx)
     }
 }

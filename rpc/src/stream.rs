@@ -52,9 +52,9 @@ where
     F: Future<Output = Result<SignReply, Status>> + Send + 'static,
 {
     let info = request.extensions().get::<PeerInfo>().cloned();
-    let PeerInfo { places, account, .. } = info.ok_or_else(|| Status::internal("a connection that nobody accepted"))?;
+    let PeerInfo { permits, account, .. } = info.ok_or_else(|| Status::internal("a connection that nobody accepted"))?;
     let sign = move |call| metered(&account, sign(call));
-    Ok(Response::new(replies(request.into_inner(), places, sign)))
+    Ok(Response::new(replies(request.into_inner(), permits, sign)))
 }
 
 /// Charges an anonymous connection for a request in its stream as for a call.
@@ -73,7 +73,7 @@ where
 /// The work ends when these are dropped.
 fn replies<F>(
     calls: impl Stream<Item = Result<NumberedCall, Status>> + Send + Unpin + 'static,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     sign: impl Fn(SignCall) -> F + Send + 'static,
 ) -> Replies
 where
@@ -83,15 +83,15 @@ where
     tokio::spawn(async move {
         tokio::select! {
             () = ready.closed() => {}
-            () = work(calls, places, sign, &ready) => {}
+            () = work(calls, permits, sign, &ready) => {}
         }
     });
-    Box::pin(UnboundedReceiverStream::new(replies).map(|(reply, _place)| reply))
+    Box::pin(UnboundedReceiverStream::new(replies).map(|(reply, _permit)| reply))
 }
 
 async fn work<F>(
     mut calls: impl Stream<Item = Result<NumberedCall, Status>> + Unpin,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     sign: impl Fn(SignCall) -> F,
     ready: &Ready,
 ) where
@@ -99,12 +99,12 @@ async fn work<F>(
 {
     let mut working = JoinSet::new();
     // The place comes first: what is not read yet takes no memory here.
-    while let Ok(place) = Arc::clone(&places).acquire_owned().await
+    while let Ok(permit) = Arc::clone(&permits).acquire_owned().await
         && let Some(call) = calls.next().await
     {
         let NumberedCall { number, call, timeout_ms } = match call {
             Ok(call) => call,
-            Err(broken) => return drop(ready.send((Err(broken), place))),
+            Err(broken) => return drop(ready.send((Err(broken), permit))),
         };
         let limit = if timeout_ms == 0 { Duration::MAX } else { Duration::from_millis(timeout_ms.into()) };
         let signed = tokio::time::timeout(limit, sign(call.unwrap_or_default()));
@@ -113,7 +113,7 @@ async fn work<F>(
             let result =
                 signed.await.unwrap_or_else(|_| Err(Status::deadline_exceeded("the time of the request is over")));
             // Somebody who went away does not need to know.
-            let _ = ready.send((Ok(NumberedReply::new(number, result)), place));
+            let _ = ready.send((Ok(NumberedReply::new(number, result)), permit));
         });
         while working.try_join_next().is_some() {}
     }
@@ -152,7 +152,7 @@ mod tests {
                 _ => Ok(SignReply { version: 7, ..SignReply::default() }),
             }
         };
-        let places = Arc::new(Semaphore::new(2));
+        let permits = Arc::new(Semaphore::new(2));
         let calls = tokio_stream::iter([call(0, 0), call(1, 0), call(2, 0), call(3, 1)]);
         let read = |reply: NumberedReply| {
             (
@@ -161,21 +161,21 @@ mod tests {
             )
         };
         let got: Vec<_> =
-            replies(calls, Arc::clone(&places), sign).take(3).map(|reply| read(reply.unwrap())).collect().await;
+            replies(calls, Arc::clone(&permits), sign).take(3).map(|reply| read(reply.unwrap())).collect().await;
         let later = (Code::ResourceExhausted, ErrorCode::Overloaded);
         let over = (Code::DeadlineExceeded, ErrorCode::DeadlineExceeded);
         assert_eq!(got, [(1, Err(later)), (2, Ok(7)), (3, Err(over))]);
         settled().await;
-        assert_eq!(places.available_permits(), 2, "the first one ends with the stream");
+        assert_eq!(permits.available_permits(), 2, "the first one ends with the stream");
     }
 
     #[tokio::test]
     async fn who_does_not_read_gets_no_more_work_done_by_more_streams() {
-        let places = Arc::new(Semaphore::new(4));
+        let permits = Arc::new(Semaphore::new(4));
         let begun = Arc::new(AtomicUsize::new(0));
         let [one, other] = [(); 2].map(|()| {
             let begun = Arc::clone(&begun);
-            replies(tokio_stream::iter((0..50).map(|number| call(number, 0))), Arc::clone(&places), move |_| {
+            replies(tokio_stream::iter((0..50).map(|number| call(number, 0))), Arc::clone(&permits), move |_| {
                 begun.fetch_add(1, Ordering::SeqCst);
                 std::future::ready(Ok(SignReply::default()))
             })

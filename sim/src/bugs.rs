@@ -86,7 +86,7 @@ bugs! {
     ReadyLate "ready-late" within 300 by [VOTES_FOLLOW_LOG];
     /// A node signs where it is before that is durable.
     SignBeforeSync "sign-before-sync" within 5 by [POSITION_DURABLE];
-    /// A node counts the answers of a voter that it can prove a liar.
+    /// A node counts the answers of a voter that it can prove to have equivocated.
     LiarCounts "liar-counts" within 40 by [LIAR_SILENT];
     /// A node says where it is before it has applied what its log held at the start.
     AnswerUnapplied "answer-unapplied" within 60 by [POSITION_DURABLE];
@@ -96,13 +96,13 @@ bugs! {
     PermitOnce "permit-once" within 100 by [PERMIT_CURRENT, REVOCATION_FINAL];
     /// A stranger signs with the key of a client: nothing that nodes look at tells them apart.
     StolenKey "stolen-key" within 300 by [SHARE_AUTHORISED];
-    /// Evil nodes sign with the key of an administrator: nothing tells what they order from what the administrator does.
+    /// Byzantine nodes sign with the key of an administrator: nothing tells what they order from what the administrator does.
     AdministratorsKey "administrators-key" within 300 by [REQUEST_MADE];
     /// A client believes every certificate and every signature. That includes false public keys.
     TrustingClient "trusting-client" within 300 by [SIGNATURE_VALID, KEY_USABLE];
     /// Everybody reads what nodes send to each other.
     OpenLines "open-lines" within 300 by [SECRET, MOBILE];
-    /// Evil nodes send in the name of others, and the channel does not know.
+    /// Byzantine nodes send in the name of others, and the channel does not know.
     AnySender "any-sender" within 300 by [NO_FALSE_BLAME];
     /// A holder answers with its share in the place of a signature share.
     ShareItself "share-itself" within 300 by [NOTHING_TOLD];

@@ -1,4 +1,4 @@
-//! An evil node: it follows the protocol with one hand and says what it likes with the other, over the real codec, something
+//! A Byzantine node: it follows the protocol with one hand and says what it likes with the other, over the real codec, something
 //! else to each receiver. It has the identity and the shares of one node, and what it heard; nothing else.
 //!
 //! What it lies as ([`Part`]) is drawn from the seed, so that an attack is also met alone.
@@ -35,7 +35,7 @@ const LATE: u32 = 80;
 /// What is held back comes when so many of a thousand other things happen.
 const AT_LAST: u32 = 120;
 
-/// What an evil node lies as.
+/// What a Byzantine node lies as.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Part {
     /// One that makes a new key with others.
@@ -55,12 +55,12 @@ pub(crate) enum Part {
 impl Part {
     pub(crate) const fn class(self) -> &'static str {
         match self {
-            Self::Maker => fault::EVIL_MAKER,
-            Self::Holder => fault::EVIL_HOLDER,
-            Self::Coordinator => fault::EVIL_COORDINATOR,
-            Self::Dealer => fault::EVIL_DEALER,
-            Self::Voter => fault::EVIL_VOTER,
-            Self::Leader => fault::EVIL_LEADER,
+            Self::Maker => fault::BYZANTINE_MAKER,
+            Self::Holder => fault::BYZANTINE_HOLDER,
+            Self::Coordinator => fault::BYZANTINE_COORDINATOR,
+            Self::Dealer => fault::BYZANTINE_DEALER,
+            Self::Voter => fault::BYZANTINE_VOTER,
+            Self::Leader => fault::BYZANTINE_LEADER,
         }
     }
 
@@ -92,8 +92,8 @@ impl Part {
     }
 }
 
-/// The evil side of a node.
-pub(crate) struct Evil {
+/// The Byzantine side of a node.
+pub(crate) struct Byzantine {
     draw: Draw,
     /// Lies of a thousand things said, by part.
     malice: BTreeMap<Part, u32>,
@@ -113,7 +113,7 @@ pub(crate) struct Evil {
     stolen: Option<Identity>,
 }
 
-impl Evil {
+impl Byzantine {
     pub(crate) fn new(options: &Options, node: NodeId, bug: Option<Bug>) -> Self {
         Self {
             draw: Draw::new(options.seed, &format!("evil {node}")),
@@ -307,7 +307,7 @@ impl Evil {
     }
 }
 
-/// Effects of a step of which nothing was written: an evil node owes its disk nothing.
+/// Effects of a step of which nothing was written: a Byzantine node owes its disk nothing.
 fn unwritten(step: Step<Effect>) -> Vec<Effect> {
     let (writes, sealed) = step.split();
     sealed.release(&writes.durable())

@@ -47,7 +47,7 @@ pub(crate) enum Goal {
     Move,
     /// Signatures.
     Sign,
-    /// Signatures with what is being taken away, as long as that works.
+    /// Signatures with what is being withdrawn, as long as that works.
     Siege,
     /// Signatures that must be refused.
     Forbidden,
@@ -65,7 +65,7 @@ impl Goal {
         matches!(self, Self::Sign | Self::Siege | Self::Forbidden | Self::ProveSigns | Self::ProveSilent)
     }
     /// How long an answer is waited for, milliseconds.
-    pub(crate) const fn patience_ms(self) -> u64 {
+    pub(crate) const fn timeout_ms(self) -> u64 {
         match self {
             Self::Siege => 900,
             Self::Sign | Self::Forbidden | Self::Register | Self::Move => 5_000,
@@ -120,7 +120,7 @@ pub(crate) struct Clients {
     draw: Draw,
     cluster: ClusterId,
     followed: Followed,
-    evil: BTreeSet<NodeId>,
+    byzantine: BTreeSet<NodeId>,
     nodes: Vec<NodeId>,
     admin: Identity,
     signer: Identity,
@@ -165,7 +165,7 @@ impl Clients {
             draw,
             cluster: genesis.cluster_id(),
             followed: Followed::genesis(genesis),
-            evil: options.evil.clone(),
+            byzantine: options.byzantine.clone(),
             nodes: options.ids(),
             admin: admin_of(options.seed),
             signer,
@@ -243,8 +243,8 @@ impl Clients {
         let renew = op.tries > 0 && op.wish.goal.signs();
         let wish = op.wish.clone();
         let nodes: Vec<NodeId> = match wish.goal {
-            // An evil node's refusal proves nothing.
-            Goal::ProveSilent => self.nodes.iter().copied().filter(|node| !self.evil.contains(node)).collect(),
+            // A Byzantine node's refusal proves nothing.
+            Goal::ProveSilent => self.nodes.iter().copied().filter(|node| !self.byzantine.contains(node)).collect(),
             _ => self.nodes.clone(),
         };
         let at = (ticket.wrapping_mul(7) + u64::from(tries)) % nodes.len().max(1) as u64;
@@ -337,11 +337,11 @@ impl Clients {
         self.nodes.len()
     }
 
-    /// Whether evil nodes may keep a request from being answered: a generation needs its whole roster.
+    /// Whether Byzantine nodes may keep a request from being answered: a generation needs its whole roster.
     pub(crate) fn may_fail(&self, wish: &Wish) -> bool {
         match &wish.action {
             Action::CreateKey { plan, .. } | Action::RotateKey { plan, .. } => {
-                plan.roster.iter().chain(&plan.spares).any(|node| self.evil.contains(node))
+                plan.roster.iter().chain(&plan.spares).any(|node| self.byzantine.contains(node))
             }
             _ => false,
         }

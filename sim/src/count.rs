@@ -36,12 +36,12 @@ pub mod fault {
         BRIDGE = "one node between two sides";
         RING = "links of a ring only";
         SWIZZLED = "links cut one by one";
-        EVIL_MAKER = "lie while a key is made";
-        EVIL_HOLDER = "lie of a holder";
-        EVIL_COORDINATOR = "lie of a coordinator";
-        EVIL_DEALER = "lie while shares move";
-        EVIL_VOTER = "lie of a voter";
-        EVIL_LEADER = "lie of a leader";
+        BYZANTINE_MAKER = "lie while a key is made";
+        BYZANTINE_HOLDER = "lie of a holder";
+        BYZANTINE_COORDINATOR = "lie of a coordinator";
+        BYZANTINE_DEALER = "lie while shares move";
+        BYZANTINE_VOTER = "lie of a voter";
+        BYZANTINE_LEADER = "lie of a leader";
         GONE = "node lost for ever";
         PUT_BACK = "disk put back";
         TWICE = "node run twice";
@@ -58,7 +58,7 @@ pub mod situation {
         AFTER_SEND = "crash after the effects left";
         SLOT_WRITTEN = "crash between slot and share";
         SLOT_WIPED = "crash between a slot's end and its share's";
-        DRAWN = "request with commitments in stock";
+        DRAWN = "request with pooled commitments";
         ONE_ROUND = "shares given in one round";
         FULL = "share refused by a full disk";
         REPLAY_REFUSED = "reused request id refused";

@@ -7,12 +7,12 @@
 mod barrier;
 mod coordinate;
 mod dealing;
+mod environment;
 mod fresh;
 mod host;
-mod lots;
+mod nonce_batches;
 mod reconcile;
 mod slots;
-mod surroundings;
 mod want;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,8 +45,8 @@ use crate::count::situation;
 use crate::disk::{Batch, Column, Disk, Map};
 use crate::invariants::promises;
 
+pub(crate) use self::environment::{Env, Frame, Out, Permitted, Released, Reply, Seen, Timer, Verified};
 pub(crate) use self::slots::{opens, usable_share};
-pub(crate) use self::surroundings::{Env, Frame, Out, Permitted, Released, Reply, Seen, Timer, Verified};
 use self::want::{Asker, Want};
 
 /// Why a node does not go on.
@@ -146,7 +146,7 @@ pub(crate) struct Node {
     asked: BTreeMap<(NodeId, SigningSession), Arc<Round1>>,
     released: BTreeSet<(Digest, Vec<[u8; 32]>)>,
     /// Commitments of others for requests to come.
-    stock: Stock,
+    pool: Stock,
     refills: BTreeMap<u64, NodeId>,
     jobs: BTreeMap<u64, coordinate::Job>,
     calls: BTreeMap<u64, coordinate::Call>,
@@ -227,7 +227,7 @@ impl Node {
             usage_end,
             asked: BTreeMap::new(),
             released: BTreeSet::new(),
-            stock: Stock::default(),
+            pool: Stock::default(),
             refills: BTreeMap::new(),
             jobs: BTreeMap::new(),
             calls: BTreeMap::new(),
@@ -319,7 +319,7 @@ impl Node {
             }
             WorkCall::SignOneRound(one) => self.want(env, asker, Want::Shares(Package::Received(Signers::Drawn(one)))),
             WorkCall::Lot { key, version, epoch, pairs } => {
-                self.hear_lot(env, (from, frame.call), (key, version, epoch), pairs)
+                self.hear_batch_request(env, (from, frame.call), (key, version, epoch), pairs)
             }
             WorkCall::Position(question) => self.answer_position(env, from, question),
             WorkCall::Withdrawn(request) => self.hear_withdrawn(env, from, frame.call, &request),
@@ -393,12 +393,12 @@ impl Node {
         }
     }
 
-    /// Has a payload ordered, by whoever leads; repeated until it is applied here or the patience is over. Votes and requests
+    /// Has a payload ordered, by whoever leads; repeated until it is applied here or the timeout has passed. Votes and requests
     /// are idempotent, so it may be ordered more than once.
-    fn propose(&mut self, env: &mut Env<'_>, payload: &Payload, patience_ms: u64) -> Digest {
+    fn propose(&mut self, env: &mut Env<'_>, payload: &Payload, timeout_ms: u64) -> Digest {
         let bytes = encode(payload);
         let digest = payload_digest(&bytes);
-        let until_ms = env.boot_ms + patience_ms;
+        let until_ms = env.boot_ms + timeout_ms;
         match self.proposals.get_mut(&digest) {
             Some(known) => known.until_ms = known.until_ms.max(until_ms),
             None => {

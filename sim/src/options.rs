@@ -1,4 +1,4 @@
-//! What a run is like, drawn from its seed: size, faults, evil nodes. Every class of faults is off in some seeds.
+//! What a run is like, drawn from its seed: size, faults, Byzantine nodes. Every class of faults is off in some seeds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -15,7 +15,7 @@ macro_rules! options {
         #[derive(Debug, Clone, Default, PartialEq, Eq)]
         pub struct Options {
             /// Nodes that lie, or that are lost, rolled back or run twice.
-            pub evil: BTreeSet<NodeId>,
+            pub byzantine: BTreeSet<NodeId>,
             $($(#[$doc])* pub $field: $type,)*
         }
 
@@ -25,8 +25,8 @@ macro_rules! options {
             pub fn line(&self) -> String {
                 let mut parts = Vec::new();
                 $(parts.push(format!("{}={}", stringify!($field), self.$field));)*
-                let evil: Vec<String> = self.evil.iter().map(NodeId::to_string).collect();
-                parts.push(format!("evil={}", evil.join("+")));
+                let byzantine: Vec<String> = self.byzantine.iter().map(NodeId::to_string).collect();
+                parts.push(format!("evil={}", byzantine.join("+")));
                 parts.join(",")
             }
 
@@ -37,7 +37,7 @@ macro_rules! options {
                     "evil" => {
                         let nodes = value.split('+').filter(|node| !node.is_empty());
                         let nodes: Option<_> = nodes.map(|node| NodeId::new(node.parse().ok()?)).collect();
-                        self.evil = nodes.ok_or_else(wrong)?;
+                        self.byzantine = nodes.ok_or_else(wrong)?;
                     }
                     _ => return Err(format!("there is no option `{name}`; `sim --seed N --shrink` prints a line of all")),
                 }
@@ -52,7 +52,7 @@ options! {
     seed: u64,
     /// Nodes of the cluster, numbered from 1.
     nodes: u16,
-    /// Lies of a thousand things that evil nodes say while a key is made.
+    /// Lies of a thousand things that Byzantine nodes say while a key is made.
     lie_maker: u32,
     /// The same of a holder that is asked for signature shares.
     lie_holder: u32,
@@ -118,11 +118,11 @@ options! {
     slow_ms: u64,
     /// Withdrawals of a thousand of which some nodes are kept from hearing, while clients ask them.
     siege: u32,
-    /// When an evil node is gone for ever, disk and all, on average, milliseconds.
+    /// When a Byzantine node is gone for ever, disk and all, on average, milliseconds.
     gone_ms: u64,
-    /// When an evil node is put back to an earlier image of its disk, on average, milliseconds.
+    /// When a Byzantine node is put back to an earlier image of its disk, on average, milliseconds.
     back_ms: u64,
-    /// When an evil node begins to run twice, on average, milliseconds.
+    /// When a Byzantine node begins to run twice, on average, milliseconds.
     twice_ms: u64,
     /// Every share operation once, one after the other, in the place of random requests.
     scripted: bool,
@@ -143,7 +143,7 @@ impl Options {
         // Heads need a majority of the voters, so an honest one must be left.
         let most = u64::from((nodes - 1) / 2);
         let count = if draw.chance(550) { draw.between(1, most.max(1)).min(most) } else { 0 };
-        let evil = ids.into_iter().take(usize::try_from(count).unwrap_or(0)).collect();
+        let byzantine = ids.into_iter().take(usize::try_from(count).unwrap_or(0)).collect();
         // Some only fail: what they say is what an honest node would say.
         let lies = if draw.chance(750) { 600 } else { 0 };
         let mut some = |per_mille: u32, low: u64, high: u64| {
@@ -154,7 +154,7 @@ impl Options {
         Self {
             seed,
             nodes,
-            evil,
+            byzantine,
             lie_maker: small(some(lies, 80, 700)),
             lie_holder: small(some(lies, 80, 700)),
             lie_coordinator: small(some(lies, 80, 700)),
@@ -222,7 +222,7 @@ impl Options {
         Self { seed, nodes, chaos_ms, operations, burst, delay_ms, down_ms, lag_ms, crash_ms, ..Self::default() }
     }
 
-    /// How often evil nodes lie, of a thousand things that they say, by what they say it as.
+    /// How often Byzantine nodes lie, of a thousand things that they say, by what they say it as.
     pub(crate) fn malice(&self) -> BTreeMap<Part, u32> {
         BTreeMap::from([
             (Part::Maker, self.lie_maker),
@@ -234,7 +234,7 @@ impl Options {
         ])
     }
 
-    /// Whether evil nodes lie at all.
+    /// Whether Byzantine nodes lie at all.
     #[must_use]
     pub fn lies(&self) -> bool {
         self.malice().values().any(|malice| *malice > 0)
@@ -246,10 +246,10 @@ impl Options {
         (1..=self.nodes).filter_map(NodeId::new).collect()
     }
 
-    /// Nodes that are not evil.
+    /// Nodes that are not Byzantine.
     #[must_use]
     pub fn honest(&self) -> Vec<NodeId> {
-        self.ids().into_iter().filter(|node| !self.evil.contains(node)).collect()
+        self.ids().into_iter().filter(|node| !self.byzantine.contains(node)).collect()
     }
 
     /// Options from a line of [`Options::line`]; what is left out is drawn from the seed, which must be named.

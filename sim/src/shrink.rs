@@ -19,7 +19,7 @@ fn half<T: Copy + PartialEq + std::ops::Div<Output = T> + From<u8>>(number: &mut
 /// Everything that is a little less than a run, the largest steps first.
 fn smaller(options: &Options) -> Vec<Options> {
     let changes: &[fn(&mut Options)] = &[
-        |o| o.evil.clear(),
+        |o| o.byzantine.clear(),
         |o| o.crash_persist = 0,
         |o| o.crash_ms = 0,
         |o| o.leader_ms = 0,
@@ -67,7 +67,7 @@ fn smaller(options: &Options) -> Vec<Options> {
         |o| half(&mut o.delay_ms),
         |o| half(&mut o.down_ms),
         |o| {
-            o.evil.pop_last();
+            o.byzantine.pop_last();
         },
     ];
     let mut list = Vec::new();
@@ -78,9 +78,9 @@ fn smaller(options: &Options) -> Vec<Options> {
         next.delay_ms = next.delay_ms.max(2);
         next.down_ms = next.down_ms.max(20);
         let nodes = next.nodes;
-        next.evil.retain(|node: &NodeId| node.get() <= nodes);
+        next.byzantine.retain(|node: &NodeId| node.get() <= nodes);
         // An honest majority of the voters is what every promise rests on.
-        if next != *options && next.evil.len() <= usize::from((nodes - 1) / 2) {
+        if next != *options && next.byzantine.len() <= usize::from((nodes - 1) / 2) {
             list.push(next);
         }
     }

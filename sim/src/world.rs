@@ -78,7 +78,7 @@ struct World {
 }
 
 fn honest_disks(slots: &BTreeMap<NodeId, Slot>) -> Disks<'_> {
-    let honest = slots.iter().filter(|(_, slot)| slot.evil.is_none());
+    let honest = slots.iter().filter(|(_, slot)| slot.byzantine.is_none());
     honest.filter_map(|(id, slot)| Some((*id, slot.disk()?))).collect()
 }
 
@@ -155,8 +155,8 @@ impl World {
                 {
                     slot.swap();
                 }
-                if let Some(Slot { running: Some(node), evil: Some(evil), .. }) = self.slots.get_mut(&to) {
-                    evil.overhear(node, &frame);
+                if let Some(Slot { running: Some(node), byzantine: Some(byzantine), .. }) = self.slots.get_mut(&to) {
+                    byzantine.overhear(node, &frame);
                 }
                 if self.bug == Some(Bug::OpenLines) {
                     self.options.ids().into_iter().for_each(|all| self.oracle.received(from, all, &frame));
@@ -233,7 +233,7 @@ impl World {
         let Some(slot) = self.slots.get_mut(&id) else { return Ok(()) };
         let now_ms = slot.clock_ms(START_MS + self.now_ms);
         let Some(node) = &mut slot.running else { return Ok(()) };
-        let honest = slot.evil.is_none();
+        let honest = slot.byzantine.is_none();
         let trouble = |per_mille: u32| if honest && !calm { per_mille } else { 0 };
         let crash = trouble(self.options.crash_persist);
         let sync_fails = trouble(self.options.sync_fails);
@@ -259,8 +259,8 @@ impl World {
         let result = act(node, &mut env);
         let Env { persisted, out, .. } = env;
         self.oracle.wants(id, &out)?;
-        let out = match &mut slot.evil {
-            Some(evil) => evil.twist(node, &mut self.count, out),
+        let out = match &mut slot.byzantine {
+            Some(byzantine) => byzantine.twist(node, &mut self.count, out),
             None => out,
         };
         self.carry(id, honest, out)?;
@@ -285,7 +285,7 @@ impl World {
 
     /// Looks at what is durable on an honest node.
     fn check_disk(&mut self, id: NodeId) -> Result<(), Violation> {
-        match self.slots.get(&id).filter(|slot| slot.evil.is_none()).and_then(Slot::disk) {
+        match self.slots.get(&id).filter(|slot| slot.byzantine.is_none()).and_then(Slot::disk) {
             Some(disk) => self.oracle.disk(id, disk),
             None => Ok(()),
         }
@@ -321,7 +321,7 @@ impl World {
                     let disk = self.slots.get(&id).and_then(Slot::disk);
                     match disk {
                         Some(disk) if honest => self.oracle.saw(id, &seen, disk)?,
-                        // One that was put back or runs twice is no liar: some promises hold for it too.
+                        // One that was put back or runs twice is not Byzantine: some promises hold for it too.
                         Some(_) if !self.options.lies() => self.oracle.saw_of_fallen(id, &seen)?,
                         _ => {}
                     }
@@ -361,10 +361,10 @@ impl World {
     fn apply(&mut self, id: NodeId) -> Result<(), Violation> {
         let Some(slot) = self.slots.get_mut(&id) else { return Ok(()) };
         slot.apply_due = false;
-        let honest = slot.evil.is_none();
+        let honest = slot.byzantine.is_none();
         let Some(next) = slot.running.as_ref().map(Node::next_index) else { return Ok(()) };
         slot.logged = self.order.length();
-        // What is far ahead of its own clock it refuses at the door.
+        // What is far ahead of its own clock it refuses in validation.
         let latest_ms = slot.clock_ms(START_MS + self.now_ms) + limits::ENTRY_AHEAD_MS;
         let mut entries = self.order.page(next, APPLY);
         let refused = entries.iter().position(|(_, logged)| logged.time_ms() > latest_ms);

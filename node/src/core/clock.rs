@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use symbolon_protocol::limits::CLOCK_STEP_MS;
 
 use super::lock;
-use super::types::Surroundings;
+use super::types::Environment;
 
 /// A forward jump of the wall clock that the node has not followed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,15 +55,15 @@ impl Tracker {
 }
 
 pub(crate) struct Clock<E> {
-    surroundings: E,
+    env: E,
     tracker: Mutex<Tracker>,
 }
 
-impl<E: Surroundings> Clock<E> {
+impl<E: Environment> Clock<E> {
     /// Trusts the wall clock at start-up: a wrong clock then looks like any downtime.
-    pub(crate) fn new(surroundings: E) -> Self {
-        let followed = (surroundings.now_ms(), surroundings.boot_ms());
-        Self { surroundings, tracker: Mutex::new(Tracker { followed, jumped_at: None, state_ms: 0 }) }
+    pub(crate) fn new(env: E) -> Self {
+        let followed = (env.now_ms(), env.boot_ms());
+        Self { env, tracker: Mutex::new(Tracker { followed, jumped_at: None, state_ms: 0 }) }
     }
 
     /// Milliseconds since the Unix epoch.
@@ -72,7 +72,7 @@ impl<E: Surroundings> Clock<E> {
     }
 
     pub(crate) fn boot_ms(&self) -> u64 {
-        self.surroundings.boot_ms()
+        self.env.boot_ms()
     }
 
     pub(crate) fn jump(&self) -> Option<Jump> {
@@ -91,8 +91,8 @@ impl<E: Surroundings> Clock<E> {
     fn read(&self) -> Result<u64, Jump> {
         let mut tracker = lock(&self.tracker);
         // In this order, a suspend between the two readings looks like a jump only until the next call.
-        let boot_ms = self.surroundings.boot_ms();
-        let wall_ms = self.surroundings.now_ms();
+        let boot_ms = self.env.boot_ms();
+        let wall_ms = self.env.now_ms();
         tracker.read(boot_ms, wall_ms).map_or(Ok(wall_ms), Err)
     }
 }

@@ -22,7 +22,7 @@ use super::health::Health;
 use super::holder::usage::UsageLog;
 use super::holder::{Holder, shares};
 use super::timing::RoundTrips;
-use super::types::{Platform, Surroundings as _};
+use super::types::{Environment as _, Platform};
 use super::{Parts, StartError};
 use crate::metrics::Counters;
 use crate::store::AnyTables;
@@ -40,7 +40,7 @@ pub(crate) struct Components<P: Platform> {
 }
 
 impl<P: Platform> Components<P> {
-    pub(super) async fn start(parts: Parts<P::Transport, P::Store, P::Surroundings>) -> Result<Arc<Self>, StartError> {
+    pub(super) async fn start(parts: Parts<P::Transport, P::Store, P::Environment>) -> Result<Arc<Self>, StartError> {
         let config = parts.raft_config()?;
         let cx = Arc::new(NodeContext {
             me: parts.me,
@@ -51,9 +51,9 @@ impl<P: Platform> Components<P> {
             state_version: parts.state_version,
             store: parts.store.clone(),
             tables: AnyTables::of(&parts.store),
-            counters: Counters::new(parts.surroundings.now_ms()),
-            clock: Arc::new(Clock::new(parts.surroundings.clone())),
-            surroundings: parts.surroundings,
+            counters: Counters::new(parts.env.now_ms()),
+            clock: Arc::new(Clock::new(parts.env.clone())),
+            env: parts.env,
             timing: parts.timing,
             round_trips: Arc::new(RoundTrips::new(&parts.timing)),
             revisions: Arc::default(),
@@ -66,7 +66,7 @@ impl<P: Platform> Components<P> {
         let machine = StateMachine::open(store.clone(), cx.genesis.clone(), sender, cx.revisions.clone(), rules)?;
         let records = Records::open(store.clone(), machine.applied_index())?;
         // Before any task runs, so that no share is being staged and no erasure reported.
-        shares::erase_lone_slots(&store, parts.vault.as_ref()).await?;
+        shares::erase_orphaned_slots(&store, parts.vault.as_ref()).await?;
         let usage = UsageLog::open(store, parts.usage_bytes)?;
         let replays = usage.replay_window()?;
 
@@ -113,7 +113,7 @@ impl<P: Platform> Components<P> {
             Event::Applied { index, outcome, recorded, .. } => {
                 // This comes first: whoever waits for the index looks for it.
                 if let (Outcome::Refused(refusal), Some(request)) = (&outcome, recorded) {
-                    self.api.orders.on_refused(request, refusal);
+                    self.api.committer.on_refused(request, refusal);
                 }
                 replica.set_applied(index);
                 self.cx.counters.applied(&outcome);
@@ -130,8 +130,8 @@ impl<P: Platform> Components<P> {
                 reconfiguration.follow_membership()?;
                 P::spawn(Arc::clone(&self.dealing.reconciler).survey());
             }
-            Event::CheckpointDue => snapshots.build_due().await,
-            Event::CheckpointMade(head) => snapshots.sign_head(&head)?,
+            Event::SnapshotDue => snapshots.build_due().await,
+            Event::SnapshotBuilt(head) => snapshots.sign_head(&head)?,
         }
         Ok(())
     }
@@ -201,7 +201,7 @@ impl<P: Platform> Components<P> {
         self.holder.shares.finish_erasures().await?;
         reconfiguration.endorse_changes().await?;
         reconfiguration.poll_members().await?;
-        reconciler.pay_witnesses().await?;
+        reconciler.propose_witnesses().await?;
         reconciler.erase_due().await?;
         reconciler.erase_orphans().await?;
         self.backup.intake.erase_leftovers().await?;

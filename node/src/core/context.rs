@@ -18,7 +18,7 @@ use tokio::sync::{Notify, oneshot, watch};
 
 use super::clock::Clock;
 use super::timing::RoundTrips;
-use super::types::{Platform, Priority, Surroundings, Timing};
+use super::types::{Environment, Platform, Priority, Timing};
 use crate::metrics::Counters;
 use crate::store::AnyTables;
 
@@ -52,8 +52,8 @@ pub(crate) struct NodeContext<P: Platform> {
     pub(crate) store: P::Store,
     /// The live tables of `store`.
     pub(crate) tables: AnyTables,
-    pub(crate) surroundings: P::Surroundings,
-    pub(crate) clock: Arc<Clock<P::Surroundings>>,
+    pub(crate) env: P::Environment,
+    pub(crate) clock: Arc<Clock<P::Environment>>,
     pub(crate) timing: Timing,
     pub(crate) round_trips: Arc<RoundTrips>,
     pub(crate) counters: Counters,
@@ -94,13 +94,13 @@ impl<P: Platform> NodeContext<P> {
     /// Checks a request's validity period. Commands about the time may use a wall clock that has jumped: they confirm it.
     pub(crate) fn check_time(&self, request: &VerifiedRequest<Command>) -> Result<(), Refusal> {
         match request.body().action {
-            Command::Time(_) => request.check_time(self.surroundings.now_ms()),
+            Command::Time(_) => request.check_time(self.env.now_ms()),
             _ => request.check_time(self.now_ms()),
         }
     }
 
     pub(crate) fn boot_ms(&self) -> u64 {
-        self.surroundings.boot_ms()
+        self.env.boot_ms()
     }
 
     pub(crate) fn now_s(&self) -> u64 {
@@ -109,7 +109,7 @@ impl<P: Platform> NodeContext<P> {
 
     pub(crate) fn new_nonce(&self) -> [u8; 16] {
         let mut nonce = [0; 16];
-        self.surroundings.rng().fill_bytes(&mut nonce);
+        self.env.rng().fill_bytes(&mut nonce);
         nonce
     }
 
@@ -119,7 +119,7 @@ impl<P: Platform> NodeContext<P> {
         priority: Priority,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Refusal> {
-        result_of(work, |job| self.surroundings.compute(priority, job)).await
+        result_of(work, |job| self.env.compute(priority, job)).await
     }
 
     /// [`Self::compute`] on RSA's pool.
@@ -127,7 +127,7 @@ impl<P: Platform> NodeContext<P> {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Refusal> {
-        result_of(work, |job| self.surroundings.compute_rsa(job)).await
+        result_of(work, |job| self.env.compute_rsa(job)).await
     }
 
     pub(crate) fn cluster_record(&self) -> Result<ClusterRecord, Refusal> {

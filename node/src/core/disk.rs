@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::context::NodeContext;
-use super::types::{Platform, Surroundings as _};
+use super::types::{Environment as _, Platform};
 
 /// The longest that a request waits for a scrub.
 const WAIT_MS: u64 = 2_000;
@@ -63,7 +63,7 @@ impl<P: Platform> NodeContext<P> {
     pub(crate) async fn await_scrub(&self, number: u64) -> Option<DiskHealth> {
         let until_ms = self.boot_ms().saturating_add(WAIT_MS);
         while self.boot_ms() < until_ms {
-            let health = self.surroundings.disk_health();
+            let health = self.env.disk_health();
             if health.last.map_or(0, |last| last.number) >= number {
                 return Some(health);
             }

@@ -69,7 +69,7 @@ use symbolon_protocol::wire::Bytes;
 pub use self::api::admission::{Freshness, Read};
 use self::api::reads::{OperationPage, Page};
 use self::components::Components;
-use self::consensus::barrier::Ordered;
+use self::consensus::barrier::CommitReply;
 use self::consensus::boots::Arrival;
 use self::holder::coordinator::{Signed, SigningCoordinator};
 pub use self::holder::evaluation::Evaluated;
@@ -78,7 +78,7 @@ pub use self::holder::evaluation::envelopes::{Collected, Served};
 pub use self::holder::multiparty::Signatures;
 pub use self::parts::Parts;
 pub use self::paths::*;
-use self::types::{Lane, NodeTypes, Surroundings, Transport};
+use self::types::{Environment, Lane, NodeTypes, Transport};
 use crate::metrics::Counters;
 use crate::store::{AnyTables, Store};
 
@@ -94,15 +94,15 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 ///
 /// Methods that take a [`SignedRequest`] verify and authorise it first. After a store fault, any method may return
 /// `storage_failed`, and [`Core::failed`] completes.
-pub struct Core<C: NodeTypes, T: Transport, S: Store, E: Surroundings>(Arc<Components<(C, T, S, E)>>);
+pub struct Core<C: NodeTypes, T: Transport, S: Store, E: Environment>(Arc<Components<(C, T, S, E)>>);
 
-impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Clone for Core<C, T, S, E> {
+impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Clone for Core<C, T, S, E> {
     fn clone(&self) -> Self {
         Self(Arc::clone(&self.0))
     }
 }
 
-impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
+impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Core<C, T, S, E> {
     /// Starts Raft and the background tasks. Peers are answered once [`Core::answer_peer`] is served.
     ///
     /// # Errors
@@ -179,7 +179,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
 
     /// A source of random bytes.
     pub fn random(&self) -> E::Rng {
-        self.0.cx.surroundings.rng()
+        self.0.cx.env.rng()
     }
 
     /// The replicated tables.
@@ -238,8 +238,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     }
 
     /// Commits a client's request, and waits for the key or the barrier that it brings about.
-    pub async fn order_request(&self, request: SignedRequest) -> Result<Ordered, Refusal> {
-        self.0.api.orders.submit(request).await.map_err(|refusal| self.0.consensus.replica.explain(refusal))
+    pub async fn commit_request(&self, request: SignedRequest) -> Result<CommitReply, Refusal> {
+        self.0.api.committer.submit(request).await.map_err(|refusal| self.0.consensus.replica.explain(refusal))
     }
 
     /// Coordinates a client's signing request.

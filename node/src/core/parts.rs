@@ -27,7 +27,7 @@ pub struct Parts<T, S, E> {
     /// The connections to peers.
     pub transport: T,
     /// Clocks, randomness and host information.
-    pub surroundings: E,
+    pub env: E,
     /// Seals and erases shares.
     pub vault: Box<dyn Vault>,
     /// Timeouts and intervals.

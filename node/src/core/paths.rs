@@ -13,9 +13,9 @@ pub mod operations {
     pub use crate::core::api::reads::OperationPage;
 }
 
-/// Ordered requests.
+/// Requests that are committed to the log.
 pub mod request {
-    pub use crate::core::consensus::barrier::Ordered;
+    pub use crate::core::consensus::barrier::CommitReply;
 }
 
 /// Signing.

@@ -17,7 +17,7 @@ use zeroize::Zeroizing;
 
 use super::audit::Auditing;
 use super::consensus::store_identity::open_store;
-use super::types::{EntryBytes, Lane, LeaderId, LinkError, OutcomeBytes, Surroundings, Timing, Transport, Vault};
+use super::types::{EntryBytes, Environment, Lane, LeaderId, LinkError, OutcomeBytes, Timing, Transport, Vault};
 use super::{Core, Parts, lock};
 use crate::store::{AnyTables, Batch, Change, Column, Store};
 
@@ -89,7 +89,7 @@ impl Transport for Alone {
 #[derive(Clone)]
 pub(crate) struct Still;
 
-impl Surroundings for Still {
+impl Environment for Still {
     type Rng = OsRng;
 
     fn now_ms(&self) -> u64 {
@@ -189,7 +189,7 @@ pub(crate) async fn voter_with(number: u16, store: MemoryStore, vault: Box<dyn V
         boot,
         store,
         transport: Alone,
-        surroundings: Still,
+        env: Still,
         vault,
         timing: Timing::default(),
         usage_bytes: 1 << 20,

@@ -161,7 +161,7 @@ pub enum Priority {
 }
 
 /// Clocks, randomness and host information.
-pub trait Surroundings: Clone + Send + Sync + 'static {
+pub trait Environment: Clone + Send + Sync + 'static {
     /// The random number generator.
     type Rng: RngCore + CryptoRng + Send + 'static;
 
@@ -267,7 +267,7 @@ pub(crate) trait Platform: Clone + Send + Sync + 'static {
     type Raft: NodeTypes;
     type Transport: Transport;
     type Store: Store;
-    type Surroundings: Surroundings;
+    type Environment: Environment;
 
     fn now() -> InstantOf<Self::Raft> {
         Self::Raft::now()
@@ -294,9 +294,9 @@ pub(crate) trait Platform: Clone + Send + Sync + 'static {
     }
 }
 
-impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Platform for (C, T, S, E) {
+impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Platform for (C, T, S, E) {
     type Raft = C;
     type Transport = T;
     type Store = S;
-    type Surroundings = E;
+    type Environment = E;
 }

@@ -23,7 +23,7 @@ use crate::core::lock;
 use crate::core::types::Lane;
 
 /// So many bytes of an answer that is not sent yet take the room of a call.
-const ROOM_BYTES: usize = 16 * 1024;
+const BYTES_PER_PERMIT: usize = 16 * 1024;
 /// Frames that wait for a slow peer.
 const FRAMES: usize = 4;
 
@@ -82,8 +82,8 @@ impl<A: Answering> PeerService<A> {
         let greeting = Frame { hello: Some(hello(&self.cluster, self.arrival)), items: Vec::new() };
         // The channel has room: nobody else has it yet.
         let _ = frames.try_send(Ok(greeting));
-        let (room, replaced) = self.live.begin(from, lane);
-        let serving = Serving { answering: self.answering.clone(), peers: self.peers.clone(), from, lane, room };
+        let (permits, replaced) = self.live.begin(from, lane);
+        let serving = Serving { answering: self.answering.clone(), peers: self.peers.clone(), from, lane, permits };
         tokio::spawn(serving.run(calls, frames, replaced));
         Ok(Response::new(Box::pin(ReceiverStream::new(outgoing)) as Frames))
     }
@@ -109,7 +109,7 @@ struct Open {
     /// Dropped when a newer stream takes the place of this one, which ends it.
     _stream: oneshot::Sender<()>,
     /// Room for calls: that of the peer, so that a new stream brings none.
-    room: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 /// The live stream of each peer on each lane.
@@ -121,10 +121,10 @@ impl Live {
     fn begin(&self, from: NodeId, lane: Lane) -> (Arc<Semaphore>, oneshot::Receiver<()>) {
         let (stream, replaced) = oneshot::channel();
         let mut live = lock(&self.0);
-        let room = live.get(&(from, lane)).map(|open| Arc::clone(&open.room));
-        let room = room.unwrap_or_else(|| Arc::new(Semaphore::new(CALLS_OPEN)));
-        live.insert((from, lane), Open { _stream: stream, room: Arc::clone(&room) });
-        (room, replaced)
+        let permits = live.get(&(from, lane)).map(|open| Arc::clone(&open.permits));
+        let permits = permits.unwrap_or_else(|| Arc::new(Semaphore::new(CALLS_OPEN)));
+        live.insert((from, lane), Open { _stream: stream, permits: Arc::clone(&permits) });
+        (permits, replaced)
     }
 }
 
@@ -134,7 +134,7 @@ struct Serving<A> {
     peers: Peers,
     from: NodeId,
     lane: Lane,
-    room: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 impl<A: Answering> Serving<A> {
@@ -174,17 +174,17 @@ impl<A: Answering> Serving<A> {
             }
             for item in frame.items {
                 // A peer that asks faster than this node answers waits here, on its own stream.
-                let Ok(mut permit) = Arc::clone(&self.room).acquire_owned().await else { return };
+                let Ok(mut permit) = Arc::clone(&self.permits).acquire_owned().await else { return };
                 let answering = self.answering.clone();
                 let answers = answers.clone();
                 let from = self.from;
                 let lane = self.lane;
-                let room = Arc::clone(&self.room);
+                let permits = Arc::clone(&self.permits);
                 self.answering.runtime_for(lane, &item.payload).spawn(async move {
                     let payload = answering.answer(from, lane, item.payload.to_vec()).await;
                     // Who asks for much and does not read it gets no more: else it could fill the memory of this node.
-                    let more = u32::try_from(payload.len() / ROOM_BYTES).unwrap_or(u32::MAX);
-                    let Ok(more) = room.try_acquire_many_owned(more) else { return };
+                    let more = u32::try_from(payload.len() / BYTES_PER_PERMIT).unwrap_or(u32::MAX);
+                    let Ok(more) = permits.try_acquire_many_owned(more) else { return };
                     permit.merge(more);
                     let _ = answers.send((Item { call: item.call, payload: payload.into() }, permit)).await;
                 });
@@ -199,18 +199,18 @@ async fn send_answers(mut ready: mpsc::Receiver<Answered>, frames: mpsc::Sender<
     while ready.recv_many(&mut group, ITEMS_PER_FRAME).await > 0 {
         let mut frame = Frame { hello: None, items: Vec::new() };
         let mut bytes = 0;
-        let mut room = Vec::with_capacity(group.len());
+        let mut held = Vec::with_capacity(group.len());
         for (item, permit) in group.drain(..) {
             if bytes + item.payload.len() > symbolon_protocol::limits::PEER_ITEM_BYTES && !frame.items.is_empty() {
                 if frames.send(Ok(std::mem::take(&mut frame))).await.is_err() {
                     return;
                 }
                 bytes = 0;
-                room.clear();
+                held.clear();
             }
             bytes += item.payload.len();
             frame.items.push(item);
-            room.push(permit);
+            held.push(permit);
         }
         if frames.send(Ok(frame)).await.is_err() {
             return;

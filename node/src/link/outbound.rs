@@ -43,7 +43,7 @@ struct Call {
 }
 
 /// The stream to a peer on one lane. Dropped, it ends.
-struct Wire {
+struct PeerStream {
     address: String,
     calls: mpsc::Sender<Call>,
     up: Arc<AtomicBool>,
@@ -51,19 +51,19 @@ struct Wire {
     task: AbortHandle,
 }
 
-impl Drop for Wire {
+impl Drop for PeerStream {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
-type Dial = dyn Fn(NodeId, &Member, Lane) -> Result<Wire, tls::TlsError> + Send + Sync;
+type Dial = dyn Fn(NodeId, &Member, Lane) -> Result<PeerStream, tls::TlsError> + Send + Sync;
 
 /// The streams to all peers.
 #[derive(Clone)]
 pub struct Links {
     peers: Peers,
-    wires: Arc<Mutex<BTreeMap<(NodeId, Lane), Wire>>>,
+    streams: Arc<Mutex<BTreeMap<(NodeId, Lane), PeerStream>>>,
     dial: Arc<Dial>,
 }
 
@@ -99,7 +99,7 @@ impl Links {
     ) -> Result<Self, tls::TlsError> {
         let credentials = tls::PeerCredentials::new(identity)?;
         let control = Handle::current();
-        let dial = move |peer: NodeId, member: &Member, lane: Lane| -> Result<Wire, tls::TlsError> {
+        let dial = move |peer: NodeId, member: &Member, lane: Lane| -> Result<PeerStream, tls::TlsError> {
             let _runtime = if lane == Lane::Work { &workers } else { &control }.enter();
             let address = member.peer_address.clone();
             let channel = connect::channel(address.clone(), credentials.to(member.key)?, CONNECT_TIMEOUT);
@@ -119,9 +119,9 @@ impl Links {
                 quarantined: Arc::clone(&quarantined),
             };
             let task = tokio::spawn(dialler.run(queue)).abort_handle();
-            Ok(Wire { address, calls, up, quarantined, task })
+            Ok(PeerStream { address, calls, up, quarantined, task })
         };
-        Ok(Self { peers, wires: Arc::default(), dial: Arc::new(dial) })
+        Ok(Self { peers, streams: Arc::default(), dial: Arc::new(dial) })
     }
 }
 
@@ -133,9 +133,9 @@ impl Transport for Links {
         payload: Vec<u8>,
     ) -> impl Future<Output = Result<Vec<u8>, LinkError>> + Send + 'static {
         let (answer, answered) = oneshot::channel();
-        let sent = match lock(&self.wires).get(&(to, lane)) {
-            Some(wire) if wire.up.load(Ordering::Relaxed) => {
-                wire.calls.try_send(Call { payload, answer }).map_err(|_| LinkError(format!("node {to} is overloaded")))
+        let sent = match lock(&self.streams).get(&(to, lane)) {
+            Some(stream) if stream.up.load(Ordering::Relaxed) => {
+                stream.calls.try_send(Call { payload, answer }).map_err(|_| LinkError(format!("node {to} is overloaded")))
             }
             Some(_) => Err(LinkError(format!("node {to} is not connected"))),
             None => Err(LinkError(format!("node {to} is no peer"))),
@@ -147,24 +147,24 @@ impl Transport for Links {
     }
 
     fn reachable(&self, node: NodeId) -> bool {
-        lock(&self.wires).get(&(node, Lane::Work)).is_some_and(|wire| wire.up.load(Ordering::Relaxed))
+        lock(&self.streams).get(&(node, Lane::Work)).is_some_and(|stream| stream.up.load(Ordering::Relaxed))
     }
 
     fn is_quarantined(&self, node: NodeId) -> bool {
-        lock(&self.wires).get(&(node, Lane::Work)).is_some_and(|wire| wire.quarantined.load(Ordering::Relaxed))
+        lock(&self.streams).get(&(node, Lane::Work)).is_some_and(|stream| stream.quarantined.load(Ordering::Relaxed))
     }
 
     fn follow(&self, peers: &BTreeMap<NodeId, Member>) {
         self.peers.set(peers.clone());
-        let mut wires = lock(&self.wires);
-        wires.retain(|(peer, _), wire| peers.get(peer).is_some_and(|member| member.peer_address == wire.address));
+        let mut streams = lock(&self.streams);
+        streams.retain(|(peer, _), stream| peers.get(peer).is_some_and(|member| member.peer_address == stream.address));
         for (peer, member) in peers {
             for lane in [Lane::Raft, Lane::Work] {
-                if wires.contains_key(&(*peer, lane)) {
+                if streams.contains_key(&(*peer, lane)) {
                     continue;
                 }
                 match (self.dial)(*peer, member, lane) {
-                    Ok(wire) => drop(wires.insert((*peer, lane), wire)),
+                    Ok(stream) => drop(streams.insert((*peer, lane), stream)),
                     Err(error) => tracing::error!(%peer, %error, "cannot dial peer"),
                 }
             }
@@ -176,7 +176,7 @@ impl<S: Store> Dialler<S> {
     /// Opens the stream again and again until the node stops.
     async fn run(self, mut queue: mpsc::Receiver<Call>) {
         let mut pause = Duration::from_millis(20);
-        let mut told = false;
+        let mut is_reported = false;
         loop {
             // Outside the timeout below. The channel reuses the result, or reports the error.
             let _ = connect::resolve(&self.address).await;
@@ -198,7 +198,7 @@ impl<S: Store> Dialler<S> {
                     tracing::info!(peer = %self.peer, lane = ?self.lane, %why, "peer stream closed");
                 }
                 // A peer that refuses this node as stale says what its operator must know.
-                Ok(Err(error)) if quarantined && !std::mem::replace(&mut told, true) => {
+                Ok(Err(error)) if quarantined && !std::mem::replace(&mut is_reported, true) => {
                     tracing::error!(peer = %self.peer, %error, "peer connection rejected: one side has put the other in quarantine");
                 }
                 Ok(Err(error)) => {

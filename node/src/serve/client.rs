@@ -38,7 +38,7 @@ use tokio::runtime::Handle;
 use tokio::sync::SemaphorePermit;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::core::types::{NodeTypes, Surroundings, Transport};
+use crate::core::types::{Environment, NodeTypes, Transport};
 use crate::core::{Core, Evaluated, Freshness, Read, Signatures};
 use crate::metrics::Entered;
 use crate::store::Store;
@@ -49,7 +49,7 @@ use super::room::{Room, Share};
 pub const CALL_BYTES: usize = limits::MESSAGES_BYTES + 64 * 1024;
 
 /// The client service.
-pub struct ClientService<C: NodeTypes, T: Transport, S: Store, E: Surroundings> {
+pub struct ClientService<C: NodeTypes, T: Transport, S: Store, E: Environment> {
     core: Core<C, T, S, E>,
     room: Arc<Room>,
     /// The runtime of the core's own tasks.
@@ -66,7 +66,7 @@ struct Place<'a> {
     _open: Entered<'a>,
 }
 
-impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> ClientService<C, T, S, E> {
+impl<C: NodeTypes, T: Transport, S: Store, E: Environment> ClientService<C, T, S, E> {
     /// The service, ready to be served; at most `requests` are worked on at the same time.
     /// If it is served on another runtime than `control`, which started the core, it needs the layer
     /// [`Dispatch`](symbolon_rpc::dispatch::Dispatch).
@@ -293,7 +293,7 @@ fn key_bytes(mut key: KeyView, suites: &[KeySuite]) -> prost::bytes::Bytes {
 }
 
 #[tonic::async_trait]
-impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientService<C, T, S, E> {
+impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Symbolon for ClientService<C, T, S, E> {
     async fn hello(&self, request: Request<HelloRequest>) -> Result<Response<HelloReply>, Status> {
         let theirs = request.into_inner();
         if negotiate(theirs.oldest, theirs.newest).is_none() {
@@ -326,8 +326,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
         let place = self.enter()?;
         let suites = known_suites(request.get_ref());
         let (request, _share) = self.take(request)?;
-        let ordered = self.note(&place, "order", &request, self.core.order_request(request.clone()).await)?;
-        let links = match ordered.outcome {
+        let committed = self.note(&place, "order", &request, self.core.commit_request(request.clone()).await)?;
+        let links = match committed.outcome {
             Outcome::MembershipChanged { version, .. } => {
                 let after = version.saturating_sub(limits::LINKS as u64);
                 links::links_after(&self.core.state_tables(), after, limits::LINKS).ok()
@@ -336,14 +336,14 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
         };
         Ok(Response::new(OrderReply {
             links: links.map(|links| bytes_of(&links)).unwrap_or_default(),
-            index: ordered.index,
-            outcome: bytes_of(&ordered.outcome),
-            key: ordered.key.map(|key| KeyReply {
-                index: ordered.index,
+            index: committed.index,
+            outcome: bytes_of(&committed.outcome),
+            key: committed.key.map(|key| KeyReply {
+                index: committed.index,
                 key: key_bytes(key, suites),
                 time_ms: self.core.clock_ms(),
             }),
-            barrier: ordered.barrier.map(|report| bytes_of(&report)).unwrap_or_default(),
+            barrier: committed.barrier.map(|report| bytes_of(&report)).unwrap_or_default(),
         }))
     }
 
@@ -368,13 +368,13 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
         let place = self.enter()?;
         // Whoever waits takes a place from others: only while there are enough.
         let has_room = self.room.free() >= ROOM_TO_WAIT;
-        let patience = if has_room { request.get_ref().patience_ms.min(limits::KEY_PATIENCE_MS) } else { 0 };
-        let patience = Duration::from_millis(patience.into());
+        let timeout_ms = if has_room { request.get_ref().patience_ms.min(limits::KEY_PATIENCE_MS) } else { 0 };
+        let timeout = Duration::from_millis(timeout_ms.into());
         let suites = known_suites(request.get_ref());
         let freshness = freshness_of(request.get_ref())?;
         let (request, _share) = self.take(request)?;
         let read = Read { request: &request, freshness };
-        let (index, key) = self.note(&place, "show key", &request, self.core.show_key(read, patience).await)?;
+        let (index, key) = self.note(&place, "show key", &request, self.core.show_key(read, timeout).await)?;
         Ok(Response::new(KeyReply { index, key: key_bytes(key, suites), time_ms: self.core.clock_ms() }))
     }
 

@@ -24,7 +24,7 @@ use self::post::Reply;
 use self::retry::{Answer, Attempts, retry_after};
 use crate::core::Core;
 use crate::core::health::events::KEPT_AFTER;
-use crate::core::types::{NodeTypes, Surroundings, Transport};
+use crate::core::types::{Environment, NodeTypes, Transport};
 use crate::store::Store;
 
 /// Between two looks for new events.
@@ -37,14 +37,14 @@ const TAKEOVER_MS: u64 = 60_000;
 const NOTED_ENTRIES: u64 = 1_000;
 
 /// Sends events to one receiver.
-pub struct Sender<C: NodeTypes, T: Transport, S: Store, E: Surroundings> {
+pub struct Sender<C: NodeTypes, T: Transport, S: Store, E: Environment> {
     core: Core<C, T, S, E>,
     hook: Webhook,
     /// How far it is, as the store has it.
     noted: Option<Place>,
 }
 
-impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Sender<C, T, S, E> {
+impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Sender<C, T, S, E> {
     /// For a webhook of this node.
     pub fn new(core: Core<C, T, S, E>, hook: Webhook) -> Self {
         core.counters().webhook_begins(&hook.name);

@@ -98,7 +98,7 @@ impl Budget {
     }
 
     /// Opens the account of a new connection.
-    pub(crate) fn open(self: &Arc<Self>, source: IpAddr) -> (Account, Standing) {
+    pub(crate) fn open(self: &Arc<Self>, source: IpAddr) -> (Account, Admission) {
         let (verdict, pending) = oneshot::channel();
         let mut ledger = self.lock();
         if ledger.entries.len() >= ledger.max_connections {
@@ -108,7 +108,7 @@ impl Budget {
         ledger.next += 1;
         ledger.entries.insert(id, Entry { source, bytes: 0, verdict });
         let open = Open { budget: Arc::clone(self), id, authenticated: AtomicBool::new(false) };
-        (Account(Some(Arc::new(open))), Standing::Anonymous(pending))
+        (Account(Some(Arc::new(open))), Admission::Anonymous(pending))
     }
 
     fn lock(&self) -> MutexGuard<'_, Ledger> {
@@ -202,13 +202,13 @@ impl From<Evicted> for Status {
 
 /// How the socket learns that it is to close.
 #[derive(Debug)]
-pub(crate) enum Standing {
+pub(crate) enum Admission {
     Anonymous(oneshot::Receiver<()>),
     Admitted,
     Evicted,
 }
 
-impl Standing {
+impl Admission {
     /// Wakes the task on eviction, even if the socket is idle or blocked.
     pub(crate) fn check(&mut self, cx: &mut Context<'_>) -> Result<(), Evicted> {
         if let Self::Anonymous(pending) = self
@@ -227,13 +227,13 @@ mod tests {
 
     use super::*;
 
-    fn open(budget: &Arc<Budget>, source: u8) -> (Account, Standing) {
+    fn open(budget: &Arc<Budget>, source: u8) -> (Account, Admission) {
         budget.open(IpAddr::from([192, 0, 2, source]))
     }
 
-    fn still_open(connections: &mut [(Account, Standing)]) -> Vec<bool> {
+    fn still_open(connections: &mut [(Account, Admission)]) -> Vec<bool> {
         let mut cx = Context::from_waker(Waker::noop());
-        connections.iter_mut().map(|(_, standing)| standing.check(&mut cx).is_ok()).collect()
+        connections.iter_mut().map(|(_, admission)| admission.check(&mut cx).is_ok()).collect()
     }
 
     #[test]
@@ -262,12 +262,12 @@ mod tests {
     #[test]
     fn calls_are_refunded_and_authenticated_connections_are_free() {
         let budget = Budget::new(1);
-        let (account, standing) = open(&budget, 1);
+        let (account, admission) = open(&budget, 1);
         for _ in 0..2 * SHARED_BYTES / CALL_BYTES {
             account.open_call().unwrap();
         }
         account.authenticate();
         account.charge(2 * SHARED_BYTES).unwrap();
-        assert_eq!(still_open(&mut [(account, standing), open(&budget, 1)]), [true, true]);
+        assert_eq!(still_open(&mut [(account, admission), open(&budget, 1)]), [true, true]);
     }
 }

@@ -44,17 +44,17 @@ where
     F: Fn(Page) -> G + Clone + Send + Sync + 'static,
     G: Future<Output = Result<String, String>> + Send + 'static,
 {
-    let room = Arc::new(Semaphore::new(CONNECTIONS));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS));
     loop {
         // The place comes first, so that nothing is accepted that cannot be served.
-        let Ok(place) = Arc::clone(&room).acquire_owned().await else { return };
+        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
         match listener.accept().await {
             Ok((stream, _)) => {
                 let text = text.clone();
                 tokio::spawn(async move {
                     // Who is too slow, or says something else than HTTP, is left without an answer.
                     let _ = timeout(CONNECTION, answer(stream, text, READ)).await;
-                    drop(place);
+                    drop(permit);
                 });
             }
             Err(_) => sleep(ACCEPT_PAUSE).await,

@@ -18,14 +18,14 @@ use crate::v1::peer_server::{Peer, PeerServer};
 use crate::v1::{Frame, PeerHello};
 
 /// Long enough for whatever a busy machine does; reached only when something hangs.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn node(number: u8) -> Identity {
     Identity::from_seed(&[number; 32])
 }
 
 fn limits(max_connections: usize, max_per_ip: usize) -> AcceptLimits {
-    AcceptLimits { max_connections, max_per_ip, handshake_timeout: PATIENCE }
+    AcceptLimits { max_connections, max_per_ip, handshake_timeout: TIMEOUT }
 }
 
 /// A listener of node 1 for clients, and its address.
@@ -60,16 +60,16 @@ async fn shake_hands(tcp: TcpStream) -> io::Result<client::TlsStream<TcpStream>>
 
 async fn dial_as(number: u8, address: SocketAddr) -> io::Result<client::TlsStream<TcpStream>> {
     let config = tls::peer_client_config(&node(number), node(1).public()).unwrap();
-    connect(&address.to_string(), &TlsConnector::from(config), PATIENCE).await
+    connect(&address.to_string(), &TlsConnector::from(config), TIMEOUT).await
 }
 
 async fn next(connections: &mut (impl Stream<Item = io::Result<Conn>> + Unpin)) -> Conn {
-    timeout(PATIENCE, connections.next()).await.unwrap().unwrap().unwrap()
+    timeout(TIMEOUT, connections.next()).await.unwrap().unwrap().unwrap()
 }
 
 /// Whether the other side has closed, or does so in time.
 async fn closed(stream: &mut (impl AsyncRead + Unpin)) -> bool {
-    matches!(timeout(PATIENCE, stream.read(&mut [0; 1])).await.unwrap(), Ok(0) | Err(_))
+    matches!(timeout(TIMEOUT, stream.read(&mut [0; 1])).await.unwrap(), Ok(0) | Err(_))
 }
 
 #[tokio::test]
@@ -87,7 +87,7 @@ async fn a_silent_stranger_is_dropped_and_holds_up_nobody() {
 async fn a_failed_handshake_ends_nothing() {
     let (mut connections, address) = listen(limits(1, 1)).await;
     let config = tls::client_config(tls::only([node(2).public()])).unwrap();
-    assert!(connect(&address.to_string(), &TlsConnector::from(config), PATIENCE).await.is_err());
+    assert!(connect(&address.to_string(), &TlsConnector::from(config), TIMEOUT).await.is_err());
     // Its slots come back a moment after the client has seen the failure.
     let client = tokio::spawn(async move {
         loop {
@@ -142,8 +142,8 @@ async fn beyond_the_cap_of_one_identity_connections_are_closed() {
 #[tokio::test]
 async fn silent_strangers_take_places_from_each_other() {
     // Half of the four places are for handshakes, and nothing but the third one ends the first.
-    let patient = AcceptLimits { handshake_timeout: 2 * PATIENCE, ..limits(4, 4) };
-    let (mut connections, address) = listen(patient).await;
+    let slow = AcceptLimits { handshake_timeout: 2 * TIMEOUT, ..limits(4, 4) };
+    let (mut connections, address) = listen(slow).await;
     let first = TcpStream::connect(address).await.unwrap();
     let (client, connection) = tokio::join!(dial(address), next(&mut connections));
     assert!(client.is_ok());
@@ -166,7 +166,7 @@ async fn silence_behind_the_handshake_ends_too() {
     let short = AcceptLimits { handshake_timeout: Duration::from_secs(1), ..limits(1, 1) };
     let (mut connections, address) = listen(short).await;
     let (_client, mut connection) = tokio::join!(dial(address), next(&mut connections));
-    let error = timeout(PATIENCE, connection.read(&mut [0; 64])).await.unwrap().unwrap_err();
+    let error = timeout(TIMEOUT, connection.read(&mut [0; 64])).await.unwrap().unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::TimedOut);
 }
 
@@ -179,7 +179,7 @@ async fn a_dropped_stream_closes_the_listener() {
             assert!(closed(&mut stream).await);
         }
     };
-    timeout(PATIENCE, refused).await.unwrap();
+    timeout(TIMEOUT, refused).await.unwrap();
 }
 
 #[test]
@@ -236,7 +236,7 @@ async fn calls_over_the_whole_stack() {
     let served = tokio::spawn(server().add_service(PeerServer::new(Echo)).serve_with_incoming(connections));
 
     let config = tls::peer_client_config(&node(2), node(1).public()).unwrap();
-    let mut client = PeerClient::new(channel(address.clone(), config, PATIENCE));
+    let mut client = PeerClient::new(channel(address.clone(), config, TIMEOUT));
     let mut frames = client.raft(tokio_stream::pending()).await.unwrap().into_inner();
     let hello = frames.message().await.unwrap().unwrap().hello.unwrap();
     assert_eq!(hello.boot, node(2).public().as_bytes().as_slice());
@@ -246,13 +246,13 @@ async fn calls_over_the_whole_stack() {
 
     // The server is not who it should be.
     let config = tls::peer_client_config(&node(2), node(3).public()).unwrap();
-    let mut client = PeerClient::new(channel(address.clone(), config, PATIENCE));
+    let mut client = PeerClient::new(channel(address.clone(), config, TIMEOUT));
     let status = client.work(tokio_stream::pending()).await.unwrap_err();
     assert_eq!(from_status(&status).code, ErrorCode::Unreachable);
 
     // The client is not who it should be.
     let config = tls::peer_client_config(&node(4), node(1).public()).unwrap();
-    let mut client = PeerClient::new(channel(address, config, PATIENCE));
+    let mut client = PeerClient::new(channel(address, config, TIMEOUT));
     let status = client.work(tokio_stream::pending()).await.unwrap_err();
     assert_eq!(from_status(&status).code, ErrorCode::Unreachable, "{status:?}");
     served.abort();
@@ -278,16 +278,16 @@ async fn beyond_the_cap_of_one_connection_calls_wait() {
     let (connections, address) = listen_to_peers(limits(4, 4)).await;
     let served = tokio::spawn(server().add_service(PeerServer::new(Silent)).serve_with_incoming(connections));
     let config = tls::peer_client_config(&node(2), node(1).public()).unwrap();
-    let mut client = PeerClient::new(channel(address.to_string(), config, PATIENCE));
+    let mut client = PeerClient::new(channel(address.to_string(), config, TIMEOUT));
     let mut open = Vec::new();
     for _ in 0..MAX_STREAMS {
-        let stream = timeout(PATIENCE, client.raft(tokio_stream::empty())).await.unwrap();
+        let stream = timeout(TIMEOUT, client.raft(tokio_stream::empty())).await.unwrap();
         open.push(stream.unwrap());
     }
     let mut waiting = std::pin::pin!(client.raft(tokio_stream::empty()));
     assert!(timeout(Duration::from_millis(200), waiting.as_mut()).await.is_err());
     open.pop();
-    assert!(timeout(PATIENCE, waiting).await.unwrap().is_ok());
+    assert!(timeout(TIMEOUT, waiting).await.unwrap().is_ok());
     served.abort();
 }
 

@@ -9,14 +9,14 @@ use symbolon_protocol::request::{Action, Grant, Purpose, RequestBody, Role, Sign
 use symbolon_protocol::state::records;
 use symbolon_protocol::wire::{decode, encode};
 
-use super::Evil;
+use super::Byzantine;
 use crate::disk::Column;
 use crate::node::{Frame, Node};
 
 /// How long a forged request is valid before and after now, milliseconds.
 const LIFETIME_MS: u64 = 60_000;
 
-impl Evil {
+impl Byzantine {
     /// A notice of a withdrawal that nobody with the right asked for.
     pub(super) fn forged_notice(&mut self, node: &Node, frame: &Frame) -> Option<Frame> {
         let round1 = match decode(&frame.bytes) {

@@ -1,4 +1,4 @@
-//! What an evil voter says of where it is.
+//! What a Byzantine voter says of where it is.
 
 use symbolon_protocol::fresh::{Position, SignedPosition};
 use symbolon_protocol::history::root_at;
@@ -6,12 +6,12 @@ use symbolon_protocol::id::{Digest, NodeId};
 use symbolon_protocol::peer::WorkAnswer;
 use symbolon_protocol::wire::{decode, encode};
 
-use super::{Evil, KEPT, Part};
+use super::{Byzantine, KEPT, Part};
 use crate::count::{Counters, situation};
 use crate::disk::Column;
 use crate::node::{Frame, Node};
 
-impl Evil {
+impl Byzantine {
     /// From now on this node shows its victims the history as it was up to an index; with none, the true one.
     pub(crate) fn withhold(&mut self, victims: impl IntoIterator<Item = (NodeId, u64)>) {
         self.shown = victims.into_iter().collect();

@@ -1,4 +1,4 @@
-//! What an evil node makes of messages and votes by which shares come about and move.
+//! What a Byzantine node makes of messages and votes by which shares come about and move.
 
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::entry::{Payload, Witness};
@@ -12,7 +12,7 @@ use symbolon_protocol::redistribute::{DealingVote, SubshareMessage};
 use symbolon_protocol::state::running_operations;
 use symbolon_protocol::wire::{Bytes, FORMAT_VERSION, decode, encode};
 
-use super::{Evil, unwritten};
+use super::{Byzantine, unwritten};
 use crate::disk::Column;
 use crate::node::{Node, usable_share};
 
@@ -25,7 +25,7 @@ const IDENTITY: [u8; 32] = {
     point
 };
 
-impl Evil {
+impl Byzantine {
     /// Another message of a generation, newly signed.
     pub(super) fn twist_message(&mut self, node: &Node, message: SignedMessage) -> Option<SignedMessage> {
         let SignedMessage { ceremony, to, body, .. } = message;

@@ -1,4 +1,4 @@
-//! What an evil node makes of what it says when signatures are made: as a coordinator, and as a holder.
+//! What a Byzantine node makes of what it says when signatures are made: as a coordinator, and as a holder.
 
 use std::sync::Arc;
 
@@ -11,13 +11,13 @@ use symbolon_protocol::sign::lot::Lot;
 use symbolon_protocol::sign::{Commitments, OneRound, Round1, Round2, Shares};
 use symbolon_protocol::wire::{Bytes, encode};
 
-use super::Evil;
+use super::Byzantine;
 use crate::node::{Frame, Node, Reply};
 
 /// Sessions with which a request is asked for at once.
 const FLOOD: usize = 7;
 
-impl Evil {
+impl Byzantine {
     /// Another question in the place of the true one; or the true one in so many sessions that no request needs them.
     pub(super) fn twist_question(&mut self, round1: &Round1, frame: Frame) -> Vec<Frame> {
         let call = |round1| encode(&WorkCall::SignRound1(Arc::new(round1)));
@@ -106,7 +106,7 @@ impl Evil {
                 WorkAnswer::Commitments(self.twist_commitments(node, commitments, choice))
             }
             (WorkAnswer::Shares(shares), _) => WorkAnswer::Shares(self.twist_shares(node, shares, choice)),
-            (WorkAnswer::Lot(lot), _) => WorkAnswer::Lot(self.twist_lot(node, lot, choice)),
+            (WorkAnswer::Lot(batch), _) => WorkAnswer::Lot(self.twist_batch(node, batch, choice)),
             (other, _) => other,
         }
     }
@@ -137,21 +137,21 @@ impl Evil {
     }
 
     /// Nonces that cannot be used, or that it does not have; well signed.
-    fn twist_lot(&mut self, node: &Node, mut lot: Lot, choice: u64) -> Lot {
+    fn twist_batch(&mut self, node: &Node, mut batch: Lot, choice: u64) -> Lot {
         match choice {
-            0 => lot.first_sequence = u64::MAX,
-            1 => lot.pairs.iter_mut().for_each(|pair| pair.0.hiding = [0xff; 32]),
-            2 => lot.first_sequence = lot.first_sequence.saturating_add(1000),
+            0 => batch.first_sequence = u64::MAX,
+            1 => batch.pairs.iter_mut().for_each(|pair| pair.0.hiding = [0xff; 32]),
+            2 => batch.first_sequence = batch.first_sequence.saturating_add(1000),
             _ => {
-                let first = lot.pairs.first().copied();
-                first.into_iter().for_each(|first| lot.pairs.fill(first));
+                let first = batch.pairs.first().copied();
+                first.into_iter().for_each(|first| batch.pairs.fill(first));
             }
         }
         // What is signed is everything between the version of the format and the signature.
-        let bytes = encode(&lot);
+        let bytes = encode(&batch);
         let payload = bytes.get(1..bytes.len() - 64).unwrap_or_default();
-        lot.signature = node.identity().sign(Domain::Lot, &node.cluster(), payload);
-        lot
+        batch.signature = node.identity().sign(Domain::Lot, &node.cluster(), payload);
+        batch
     }
 
     pub(super) fn twist_reply(&mut self, reply: Reply) -> Reply {
@@ -168,15 +168,15 @@ impl Evil {
                 certificate.core.public_key = self.draw.bytes();
                 Reply::Created { certificate, report }
             }
-            Reply::Ordered { index, outcome, report: Some(mut report) } => {
+            Reply::Committed { index, outcome, report: Some(mut report) } => {
                 // It says more than anybody confirmed.
                 report.enforced = Enforced::Byzantine;
                 if self.draw.chance(500) {
                     report.positions.truncate(1);
                 }
-                Reply::Ordered { index, outcome, report: Some(report) }
+                Reply::Committed { index, outcome, report: Some(report) }
             }
-            other @ (Reply::Ordered { .. } | Reply::Refused(_)) => other,
+            other @ (Reply::Committed { .. } | Reply::Refused(_)) => other,
         }
     }
 }

@@ -106,25 +106,25 @@ impl Clients {
 
     /// Creates a key on honest nodes only, if there are enough.
     pub(crate) fn make_honest_key(&mut self) -> Option<Wish> {
-        let honest = self.nodes.iter().copied().filter(|node| !self.evil.contains(node));
+        let honest = self.nodes.iter().copied().filter(|node| !self.byzantine.contains(node));
         let roster: Vec<NodeId> = honest.take(LARGEST).collect();
         let threshold = Threshold::default_for(roster.len())?;
         self.make(Goal::ProveMakes, RosterPlan { roster, spares: Vec::new(), threshold })
     }
 
-    /// Moves shares to another roster, in which fewer than t nodes are evil too.
+    /// Moves shares to another roster, in which fewer than t nodes are Byzantine too.
     fn reshare(&mut self, key: KeyId) -> Option<Wish> {
         let plan = RosterPlan { spares: Vec::new(), ..self.plan()? };
-        let evil = plan.roster.iter().filter(|node| self.evil.contains(node)).count();
-        (evil < plan.threshold.get())
+        let byzantine = plan.roster.iter().filter(|node| self.byzantine.contains(node)).count();
+        (byzantine < plan.threshold.get())
             .then(|| self.change(Goal::Move, key, Action::ReshareKey { plan, absent: Vec::new() }))
     }
 
-    /// A random roster in which fewer than t nodes are evil, spares counted; honest nodes alone now and then.
+    /// A random roster in which fewer than t nodes are Byzantine, spares counted; honest nodes alone now and then.
     fn plan(&mut self) -> Option<RosterPlan> {
         let mut roster = self.nodes.clone();
         if self.draw.chance(350) {
-            roster.retain(|node| !self.evil.contains(node));
+            roster.retain(|node| !self.byzantine.contains(node));
         }
         self.draw.shuffle(&mut roster);
         roster.truncate(LARGEST);
@@ -133,8 +133,8 @@ impl Clients {
         if self.draw.chance(500) {
             spares.clear();
         }
-        let evil = roster.iter().chain(&spares).filter(|node| self.evil.contains(node)).count();
-        let least = (evil + 1).max(2);
+        let byzantine = roster.iter().chain(&spares).filter(|node| self.byzantine.contains(node)).count();
+        let least = (byzantine + 1).max(2);
         if least > roster.len() {
             return None;
         }

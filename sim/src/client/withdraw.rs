@@ -62,7 +62,7 @@ impl Clients {
         self.guests.get(number.checked_sub(1)?).map(Identity::public)
     }
 
-    /// Somebody who wants signatures with what is about to be taken away.
+    /// Somebody who wants signatures with what is about to be withdrawn.
     pub(crate) fn besieger(&mut self, wish: &Wish) -> Option<Wish> {
         let keys: Vec<KeyId> = self.keys.keys().copied().collect();
         let who = if matches!(wish.action, Action::RemoveClient { .. }) { Who::Guest } else { Who::Signer };

@@ -42,7 +42,7 @@ pub(crate) fn unfinished(
     Ok(disks.iter().find_map(|(node, disk)| leftover(oracle, *node, disk)))
 }
 
-/// Whether shares of nodes that are gone, and one of a liar, are the key.
+/// Whether shares of nodes that are gone, and one of a Byzantine node, are the key.
 fn lacks_proofs(version: &VersionRecord, gone: &BTreeSet<NodeId>) -> bool {
     let lost = |set: &ShareSet| set.owing().iter().filter(|node| gone.contains(node)).count();
     version.shares.iter().any(|set| lost(set) > 0 && lost(set) + 1 >= set.threshold.get())

@@ -12,15 +12,15 @@ use crate::node::Released;
 pub(super) struct Proved(BTreeSet<(NodeId, NodeId)>);
 
 impl Proved {
-    pub(super) fn add(&mut self, node: NodeId, liar: NodeId) {
-        self.0.insert((node, liar));
+    pub(super) fn add(&mut self, node: NodeId, equivocator: NodeId) {
+        self.0.insert((node, equivocator));
     }
 
     pub(super) fn check(&self, node: NodeId, released: &Released) -> Result<(), Violation> {
         match released.counted.iter().find(|voter| self.0.contains(&(node, **voter))) {
-            Some(liar) => Err(safety(
+            Some(equivocator) => Err(safety(
                 LIAR_SILENT,
-                format!("node {node} gave a share on the word of {liar}, which it can prove a liar"),
+                format!("node {node} gave a share on the word of {equivocator}, whose equivocation it can prove"),
             )),
             None => Ok(()),
         }

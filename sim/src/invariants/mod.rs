@@ -107,11 +107,11 @@ pub const WITHDRAWN_SILENT: &str = "withdrawn-silent";
 
 /// No share leaves for a version past its date.
 pub const EXPIRED_SILENT: &str = "expired-silent";
-/// What was taken away is gone everywhere once a client was told so.
+/// What was withdrawn is gone everywhere once a client was told so.
 pub const REVOCATION_FINAL: &str = "revocation-final";
 /// A node signs where it is only from what is durable.
 pub const POSITION_DURABLE: &str = "position-durable";
-/// Nothing that a proven liar says counts.
+/// Nothing that a proven equivocator says counts.
 pub const LIAR_SILENT: &str = "liar-silent";
 
 /// A broken invariant.
@@ -145,7 +145,7 @@ pub(crate) type Disks<'a> = BTreeMap<NodeId, &'a Disk>;
 
 /// Sees everything.
 pub(crate) struct Oracle {
-    evil: BTreeSet<NodeId>,
+    byzantine: BTreeSet<NodeId>,
     /// The state after every entry of the log, by the same rules.
     pub(crate) reference: Reference,
     heads: heads_equal::Heads,
@@ -166,9 +166,9 @@ pub(crate) struct Oracle {
 }
 
 impl Oracle {
-    pub(crate) fn new(genesis: Genesis, evil: BTreeSet<NodeId>, seed: u64) -> Self {
+    pub(crate) fn new(genesis: Genesis, byzantine: BTreeSet<NodeId>, seed: u64) -> Self {
         Self {
-            evil,
+            byzantine,
             ledger: Ledger::default(),
             secrecy: secrecy::Secrecy::default(),
             draw: Draw::new(seed, "oracle"),
@@ -208,7 +208,7 @@ impl Oracle {
         }
         match &payload {
             Some(Payload::Request(request)) => self.made.check(index, request)?,
-            Some(Payload::Generate(vote)) => no_false_blame::ordered(&self.evil, vote, count)?,
+            Some(Payload::Generate(vote)) => no_false_blame::ordered(&self.byzantine, vote, count)?,
             Some(Payload::Erased(erasure)) => {
                 erased_gone::check(erasure, disks)?;
                 let place = (erasure.key, erasure.version);
@@ -221,7 +221,7 @@ impl Oracle {
                     count.situation(situation::OLD_ERASED);
                 }
             }
-            Some(Payload::Deal(vote)) => no_false_blame::dealt(&self.evil, vote, count)?,
+            Some(Payload::Deal(vote)) => no_false_blame::dealt(&self.byzantine, vote, count)?,
             _ => {}
         }
         if !matches!(applied.outcome, Outcome::Noted | Outcome::ClientChanged { .. }) {
@@ -308,19 +308,19 @@ impl Oracle {
                 )?;
                 self.nonces.check(node, released)
             }
-            Seen::Blamed { culprits, what } => no_false_blame::coordinator(&self.evil, node, culprits, what),
+            Seen::Blamed { culprits, what } => no_false_blame::coordinator(&self.byzantine, node, culprits, what),
             Seen::InVain => Err(cheat_named::nobody(node)),
             Seen::Permitted(permitted) => self.gone.check(node, permitted),
             Seen::Position { position, log_end } => position_durable::check(node, position, *log_end, disk),
-            Seen::Equivocates(liar) => {
-                self.proved.add(node, *liar);
+            Seen::Equivocates(equivocator) => {
+                self.proved.add(node, *equivocator);
                 Ok(())
             }
-            Seen::Alarm { against } => no_false_blame::alarm(&self.evil, node, *against),
+            Seen::Alarm { against } => no_false_blame::alarm(&self.byzantine, node, *against),
         }
     }
 
-    /// The same of a node that was put back or runs twice: it is no liar, and these hold for it as for all others.
+    /// The same of a node that was put back or runs twice: it is not Byzantine, and these hold for it as for all others.
     pub(crate) fn saw_of_fallen(&mut self, node: NodeId, seen: &Seen) -> Result<(), Violation> {
         match seen {
             Seen::Released(released) => {
@@ -333,7 +333,7 @@ impl Oracle {
         }
     }
 
-    /// A node wants something done, before anything evil is made of it.
+    /// A node wants something done, before anything Byzantine is made of it.
     ///
     /// # Errors
     /// [`NOTHING_TOLD`].
@@ -367,7 +367,7 @@ impl Oracle {
     /// Something reached a node that runs.
     pub(crate) fn received(&mut self, from: NodeId, to: NodeId, frame: &Frame) {
         if !frame.answer {
-            self.ledger.received(from, to, !self.evil.contains(&from), &frame.bytes);
+            self.ledger.received(from, to, !self.byzantine.contains(&from), &frame.bytes);
         }
     }
 
@@ -472,9 +472,9 @@ impl Oracle {
         self.committed().flat_map(of).collect::<Vec<_>>().into_iter()
     }
 
-    /// Holders of a version that are not evil.
+    /// Holders of a version that are not Byzantine.
     pub(crate) fn honest_holders(&self, core: &CertificateCore) -> usize {
-        core.holders.iter().filter(|node| !self.evil.contains(node)).count()
+        core.holders.iter().filter(|node| !self.byzantine.contains(node)).count()
     }
 
     /// Whether any t holders of every key that was committed have its secret between them, and no fewer.

@@ -14,7 +14,7 @@ use crate::node::Released;
 /// The package and message that a nonce was used for.
 #[derive(Default)]
 pub(crate) struct Nonces {
-    /// By commitment, hiding or binding. Those of lots have another form than those of sessions.
+    /// By commitment, hiding or binding. Batched commitments have another form than those of sessions.
     values: BTreeMap<[u8; 32], Digest>,
     /// By number in the start of a holder, whatever the form.
     numbers: BTreeMap<(NodeId, BootId, u64), Digest>,

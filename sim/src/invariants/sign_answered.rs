@@ -1,4 +1,4 @@
-//! A sign request with t reachable honest holders is answered: asked for every active key when faults are over, while evil nodes
+//! A sign request with t reachable honest holders is answered: asked for every active key when faults are over, while Byzantine nodes
 //! go on.
 
 use symbolon_protocol::certificate::CertificateCore;

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use symbolon_node::core::request::Ordered;
+use symbolon_node::core::request::CommitReply;
 use symbolon_node::core::signing::Signed;
 use symbolon_protocol::certificate::KeyCertificate;
 use symbolon_protocol::error::{ErrorCode, Refusal};
@@ -22,8 +22,8 @@ use symbolon_protocol::state::view::{KeyView, MembersView};
 use symbolon_protocol::wire::Bytes;
 use tokio::time::{Instant, sleep};
 
-use super::cluster::{Cluster, PATIENCE, administrator, name};
-use super::surroundings::SharedRng;
+use super::cluster::{Cluster, TIMEOUT, administrator, name};
+use super::environment::SharedRng;
 use super::types::{SimCore, derive, lock};
 
 /// Between two tries.
@@ -136,9 +136,9 @@ impl Client {
     }
 
     /// Has a request ordered through a node. A repeated request is idempotent.
-    pub(crate) async fn order(&self, on: NodeId, request: &SignedRequest) -> Answer<Ordered> {
+    pub(crate) async fn order(&self, on: NodeId, request: &SignedRequest) -> Answer<CommitReply> {
         let attempt = async || {
-            self.cluster.within("an ordered request", self.cluster.core(on)?.order_request(request.clone())).await
+            self.cluster.within("a committed request", self.cluster.core(on)?.commit_request(request.clone())).await
         };
         self.retry(attempt).await
     }
@@ -148,7 +148,7 @@ impl Client {
         let begun = Instant::now();
         loop {
             match attempt().await? {
-                Err(refusal) if refusal.code.row().retryable && begun.elapsed() < PATIENCE => {
+                Err(refusal) if refusal.code.row().retryable && begun.elapsed() < TIMEOUT => {
                     self.cluster.trace.note("asked again", refusal.message.as_bytes());
                     sleep(AGAIN).await;
                 }
@@ -158,7 +158,7 @@ impl Client {
     }
 
     /// Has something ordered that must not be refused.
-    pub(crate) async fn change(&self, on: NodeId, action: Action, key: Option<KeyId>) -> Result<Ordered, String> {
+    pub(crate) async fn change(&self, on: NodeId, action: Action, key: Option<KeyId>) -> Result<CommitReply, String> {
         self.change_by(on, action.name(), || self.request(action.clone(), key, &[])).await
     }
 
@@ -168,7 +168,7 @@ impl Client {
         on: NodeId,
         what: &str,
         request: impl Fn() -> SignedRequest,
-    ) -> Result<Ordered, String> {
+    ) -> Result<CommitReply, String> {
         for _ in 0..BUSY_TRIES {
             match self.order(on, &request()).await? {
                 Ok(ordered) => {
@@ -269,7 +269,7 @@ impl Client {
                     return Ok(view);
                 }
             }
-            if begun.elapsed() >= PATIENCE {
+            if begun.elapsed() >= TIMEOUT {
                 return Err(format!("node {on} does not lead to membership {version}"));
             }
             sleep(AGAIN).await;
@@ -362,7 +362,7 @@ impl Client {
             if checked.enforced != Enforced::No {
                 return Ok(checked);
             }
-            if begun.elapsed() >= PATIENCE {
+            if begun.elapsed() >= TIMEOUT {
                 return Err(format!("`{what}` is not enforced; missing: {:?}", checked.missing));
             }
             sleep(AGAIN).await;

@@ -24,17 +24,17 @@ use symbolon_protocol::sign::arithmetic::Backend;
 use symbolon_protocol::state::{self, records};
 
 use super::attic::Attic;
+use super::environment::{Clock, Day, SharedRng, SimEnvironment, clock_ms};
 use super::ledger::Ledger;
 use super::network::{Seat, SimNetwork, SimTransport};
 use super::pause::Gate;
 use super::store::{Image, SimStore};
-use super::surroundings::{Clock, Day, SharedRng, SimSurroundings, clock_ms};
 use super::trace::Trace;
 use super::types::{Life, SimCore, SimRuntime, derive, derive_number, lock, without};
 use super::vault::SimVault;
 
 /// Longest wait for one thing, virtual time.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 /// Largest usage log, bytes.
 const USAGE_BYTES: u64 = 64 << 20;
 
@@ -257,7 +257,7 @@ impl Cluster {
         lock(&self.machines).entry(me).and_modify(|machine| machine.is_member = false);
     }
 
-    /// The identity of a node: also who is evil has it.
+    /// The identity of a node: also who is Byzantine has it.
     pub(crate) fn identity(&self, me: NodeId) -> Result<Identity, String> {
         let machine = lock(&self.machines).get(&me).cloned().ok_or_else(|| format!("there is no machine {me}"))?;
         Ok(Identity::from_seed(&machine.secret))
@@ -344,7 +344,7 @@ impl Cluster {
             boot,
             store: store.clone(),
             transport: transport.clone(),
-            surroundings: SimSurroundings { origin, clock, day, rng: entropy.clone() },
+            env: SimEnvironment { origin, clock, day, rng: entropy.clone() },
             vault: Box::new(vault.clone()),
             timing: Timing::default(),
             usage_bytes: USAGE_BYTES,

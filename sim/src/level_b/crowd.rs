@@ -16,9 +16,9 @@ use symbolon_protocol::request::Action;
 use tokio::time::{Instant, sleep};
 
 use super::client::{AGAIN, Client, add_guest};
-use super::cluster::{Cluster, LOOK, PATIENCE, name};
+use super::cluster::{Cluster, LOOK, TIMEOUT, name};
+use super::environment::SharedRng;
 use super::log_order::{Glimpse, LogOrder, Step};
-use super::surroundings::SharedRng;
 use super::types::derive;
 
 /// Clients that ask at the same time.
@@ -152,10 +152,10 @@ impl<'a> Crowd<'a> {
         let request = self.client.request(action, of_key.map(|key| key.core.key), &[]);
         let change = self.order.asks(step, &request);
         let begun = Instant::now();
-        while begun.elapsed() < PATIENCE {
+        while begun.elapsed() < TIMEOUT {
             let on = self.member()?;
             let copy = request.clone();
-            match self.cluster.ask(on, |core| async move { core.order_request(copy).await }).await? {
+            match self.cluster.ask(on, |core| async move { core.commit_request(copy).await }).await? {
                 Some(Ok(ordered)) => {
                     self.order.answered(change, Some(ordered.index), Ok(()));
                     return Ok(());
@@ -168,7 +168,7 @@ impl<'a> Crowd<'a> {
                 Some(Err(_)) | None => sleep(AGAIN).await,
             }
         }
-        Err(format!("a change was not answered within {PATIENCE:?}"))
+        Err(format!("a change was not answered within {TIMEOUT:?}"))
     }
 
     /// Reads something from a node, where it answers.

@@ -25,10 +25,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use self::checks::Bug;
 use self::envelopes::Recipients;
+use super::byzantine::{ByzantineNode, EnvelopeLie};
 use super::client::{AGAIN, Client};
-use super::cluster::{Cluster, PATIENCE};
-use super::evil::{EnvelopeLie, Liar};
-use super::surroundings::SharedRng;
+use super::cluster::{Cluster, TIMEOUT};
+use super::environment::SharedRng;
 use super::types::SimCore;
 use super::wiretap::Secrets;
 use crate::invariants::NO_FALSE_BLAME;
@@ -77,9 +77,9 @@ pub(crate) struct Library {
     /// The verified certificate of each version, from its first epoch. Later epochs must be accepted without a newer one.
     pub(crate) certified: RefCell<BTreeMap<(KeyId, KeyVersion), CertificateCore>>,
     /// The nodes that falsify their replies.
-    pub(crate) liars: RefCell<BTreeMap<NodeId, Arc<Liar>>>,
+    pub(crate) byzantine_nodes: RefCell<BTreeMap<NodeId, Arc<ByzantineNode>>>,
     /// The nodes that falsify the answers to envelopes.
-    pub(crate) envelope_liars: RefCell<BTreeMap<NodeId, EnvelopeLie>>,
+    pub(crate) envelope_lies: RefCell<BTreeMap<NodeId, EnvelopeLie>>,
     /// Whether a client has noticed such a lie.
     pub(crate) has_noticed: Cell<bool>,
     /// Everything that no node may learn.
@@ -89,16 +89,16 @@ pub(crate) struct Library {
 
 impl Library {
     pub(crate) fn new(rng: SharedRng, bug: Option<Bug>) -> Self {
-        let (certified, liars, envelope_liars, has_noticed, secrets, recipients) = Default::default();
-        Self { bug, rng, certified, liars, envelope_liars, has_noticed, secrets, recipients }
+        let (certified, byzantine_nodes, envelope_lies, has_noticed, secrets, recipients) = Default::default();
+        Self { bug, rng, certified, byzantine_nodes, envelope_lies, has_noticed, secrets, recipients }
     }
 
     pub(crate) fn has(&self, bug: Bug) -> bool {
         self.bug == Some(bug)
     }
 
-    fn liar(&self, node: NodeId) -> Option<Arc<Liar>> {
-        self.liars.borrow().get(&node).cloned()
+    fn byzantine_node(&self, node: NodeId) -> Option<Arc<ByzantineNode>> {
+        self.byzantine_nodes.borrow().get(&node).cloned()
     }
 
     fn keep_secret(&self, kind: &'static str, secret: &[u8; 32]) {
@@ -222,8 +222,12 @@ impl User<'_> {
             if !refusal.code.row().retryable {
                 refusers.insert(on);
             }
-            let liars = self.library.liars.borrow().len() + self.library.envelope_liars.borrow().len();
-            if refusers.len() >= honest_nodes + liars || needs_envelope(&refusal) || begun.elapsed() >= PATIENCE {
+            let byzantine_nodes =
+                self.library.byzantine_nodes.borrow().len() + self.library.envelope_lies.borrow().len();
+            if refusers.len() >= honest_nodes + byzantine_nodes
+                || needs_envelope(&refusal)
+                || begun.elapsed() >= TIMEOUT
+            {
                 return Err(refusal.into());
             }
             self.cluster().trace.note("asked again", refusal.message.as_bytes());
@@ -288,8 +292,8 @@ impl User<'_> {
         let mut reply = self.call(on, async |core| core.evaluate(request.clone(), sent, excluded).await).await?;
         let holders: Vec<NodeId> = reply.contributions.iter().map(|one| one.node).collect();
         cluster.ledger.signed(on, &cluster.node(on)?.store, request, &holders);
-        if let Some(liar) = self.library.liar(on) {
-            liar.falsify_reply(request, &items, &mut reply)?;
+        if let Some(byzantine_node) = self.library.byzantine_node(on) {
+            byzantine_node.falsify_reply(request, &items, &mut reply)?;
         }
         cluster.trace.wiretap.sent(&encode(&reply.contributions));
         Ok(reply)
@@ -346,7 +350,7 @@ impl User<'_> {
         let cluster = self.cluster();
         let node = invalid.node;
         let is_signed = invalid.is_signed_by(&cluster.identity(node)?.public(), &cluster.genesis.cluster_id(), request);
-        if is_signed && self.library.liar(node).is_none() {
+        if is_signed && self.library.byzantine_node(node).is_none() {
             return Err(format!("{NO_FALSE_BLAME}: honest node {node} signed an invalid contribution"));
         }
         Ok(())

@@ -6,7 +6,7 @@
 //!
 //! - `types`: Raft's types, seeds, the life of a boot. `trace`: the hash of everything that happened.
 //! - `store`: a disk that loses what was not synced. `attic`: what copies of it keep. `vault`: key slots.
-//! - `surroundings`, `system_entropy`: clocks and entropy.
+//! - `environment`, `system_entropy`: clocks and entropy.
 //! - `network`: delays, losses, cut links, lies. `pause`: nodes that stand still.
 //! - `cluster`: nodes that join, start, crash and start again from bytes.
 //! - `heard`: what they write to their logs. `wiretap`: what they send and store. `ledger`: checks of every signature share and
@@ -16,11 +16,12 @@
 //! - `scenario`: what is done; the seed says which one. `many`: many seeds.
 
 mod attic;
+mod byzantine;
 mod client;
 mod cluster;
 mod crowd;
+mod environment;
 mod evaluation;
-mod evil;
 mod heard;
 mod ledger;
 mod log_order;
@@ -29,7 +30,6 @@ mod network;
 mod pause;
 pub mod scenario;
 mod store;
-mod surroundings;
 pub mod system_entropy;
 mod trace;
 mod types;

@@ -16,10 +16,10 @@ use symbolon_protocol::error::Refusal;
 use symbolon_protocol::id::{BootId, NodeId};
 use tokio::sync::oneshot;
 
+use super::environment::SharedRng;
 use super::ledger::Ledger;
 use super::pause::Gate;
 use super::store::SimStore;
-use super::surroundings::SharedRng;
 use super::trace::{Kind, Trace};
 use super::types::{Life, SimCore, lock, spawn};
 
@@ -48,7 +48,7 @@ impl Answering for SimCore {
     }
 }
 
-/// What an evil node makes of what its program says and hears. It has the program, its store and its identity.
+/// What a Byzantine node makes of what its program says and hears. It has the program, its store and its identity.
 pub(crate) trait Deceit: Send + Sync {
     /// A call on its way to a peer; none when it is not sent.
     fn calls(&self, _to: NodeId, _lane: Lane, call: Vec<u8>) -> Option<Vec<u8>> {
@@ -92,9 +92,9 @@ struct Wires {
     lost_per_mille: u64,
     /// How long one way takes, microseconds.
     way_us: (u64, u64),
-    /// Who is evil, and how.
+    /// Who is Byzantine, and how.
     deceits: BTreeMap<NodeId, Arc<dyn Deceit>>,
-    /// Who has ever been evil.
+    /// Who has ever been Byzantine.
     culprits: BTreeSet<NodeId>,
 }
 
@@ -175,13 +175,13 @@ impl SimNetwork {
         lock(&self.wires).lost_per_mille = per_mille;
     }
 
-    /// A node is evil from now on, in this way.
+    /// A node is Byzantine from now on, in this way.
     pub(crate) fn deceive(&self, me: NodeId, deceit: Arc<dyn Deceit>) {
         self.corrupt(me);
         lock(&self.wires).deceits.insert(me, deceit);
     }
 
-    /// A node's identity is in evil hands, so that it may be blamed.
+    /// A node's identity is in Byzantine hands, so that it may be blamed.
     pub(crate) fn corrupt(&self, me: NodeId) {
         lock(&self.wires).culprits.insert(me);
     }

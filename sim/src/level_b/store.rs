@@ -16,7 +16,7 @@ use symbolon_protocol::table::{Pair, StoreFault, Tables};
 use tokio::sync::{mpsc, oneshot};
 
 use super::attic::Attic;
-use super::surroundings::SharedRng;
+use super::environment::SharedRng;
 use super::trace::Trace;
 use super::types::{Life, lock, spawn};
 use super::wiretap::Wiretap;

@@ -17,10 +17,10 @@ use symbolon_node::core::Core;
 use symbolon_node::core::types::{EntryBytes, LeaderId, OutcomeBytes};
 use symbolon_protocol::id::NodeId;
 
+use super::environment::SimEnvironment;
 use super::network::SimTransport;
 use super::pause::Pausable;
 use super::store::SimStore;
-use super::surroundings::SimSurroundings;
 
 /// Tokio with seeded random numbers. It panics outside of its scope: everything here is spawned with [`spawn`].
 pub(crate) type SimRuntime = DeterministicRng<Pausable>;
@@ -32,7 +32,7 @@ openraft::declare_raft_types!(
 );
 
 /// The node core as the simulation runs it.
-pub(crate) type SimCore = Core<SimTypes, SimTransport, SimStore, SimSurroundings>;
+pub(crate) type SimCore = Core<SimTypes, SimTransport, SimStore, SimEnvironment>;
 
 /// Spawns a task inside the seeded scope of the one that spawns it.
 pub(crate) fn spawn(future: impl Future<Output = ()> + Send + 'static) {

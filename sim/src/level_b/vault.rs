@@ -10,7 +10,7 @@ use sha2::{Digest as _, Sha256};
 use symbolon_node::core::types::Vault;
 use zeroize::Zeroizing;
 
-use super::surroundings::SharedRng;
+use super::environment::SharedRng;
 use super::types::{Life, lock};
 
 /// Record id and key of a slot, as bytes.

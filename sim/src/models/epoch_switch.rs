@@ -12,15 +12,15 @@ use super::{Searched, search};
 
 /// Shares that make the key.
 const THRESHOLD: usize = 2;
-/// The liar signs everything.
-const LIARS: usize = 1;
+/// The Byzantine node signs everything.
+const BYZANTINE_NODES: usize = 1;
 /// How many attempts there are.
 const ATTEMPTS: usize = 2;
-/// Dealers: the honest nodes by their place, and the liar.
-const LIAR: usize = 2;
+/// Dealers: the honest nodes by their place, and the Byzantine node.
+const BYZANTINE_DEALER: usize = 2;
 /// An attempt's dealers are the first t whose dealings all have acknowledged: which, depends on the order that one is
 /// shown. The place in this list is the core that they make.
-const DEALERS: [[usize; THRESHOLD]; 3] = [[0, LIAR], [1, LIAR], [0, 1]];
+const DEALERS: [[usize; THRESHOLD]; 3] = [[0, BYZANTINE_DEALER], [1, BYZANTINE_DEALER], [0, 1]];
 
 const NEVER_LOST: &str = "I4 some epoch has t durable shares at honest nodes";
 const OWN_EPOCH: &str = "an honest node holds its share of the epoch that its history calls active";
@@ -113,7 +113,7 @@ fn same_base([one, other]: &State, attempt: usize) -> bool {
     one.base(attempt) == other.base(attempt)
 }
 
-/// Both honest nodes, and so with the liar all holders, have this for one and the same core.
+/// Both honest nodes, and so with the Byzantine node all holders, have this for one and the same core.
 fn all(state: &State, attempt: usize, core: usize, set: fn(&Part) -> u8) -> bool {
     same_base(state, attempt) && state.iter().all(|node| has(set(&node.parts[attempt]), core))
 }
@@ -134,7 +134,7 @@ enum Act {
     Ready(usize),
     /// The node's history goes on with READY of all holders.
     Commit(usize),
-    /// The node's history goes on with the end of the attempt: the liar reports a fault, or time is over.
+    /// The node's history goes on with the end of the attempt: the Byzantine node reports a fault, or time is over.
     Abort,
     Activate(usize),
     /// Everything below the epoch of this attempt.
@@ -158,7 +158,7 @@ impl EpochSwitch {
             Some(Unseen | Open) => false,
             Some(Committed(core)) => {
                 let activated = |node: &&Node| has(node.parts[attempt - 1].activated, core);
-                state.iter().filter(activated).count() + LIARS >= THRESHOLD
+                state.iter().filter(activated).count() + BYZANTINE_NODES >= THRESHOLD
             }
         }
     }
@@ -192,7 +192,7 @@ impl EpochSwitch {
         if self.has(Bug::EraseOnWord) {
             return node.parts[attempt].history != Unseen;
         }
-        // With the liar's, its own vote is the second.
+        // With the Byzantine node's, its own vote is the second.
         let of_threshold = has(node.parts[attempt].activated, core);
         all(state, attempt, core, |part| part.activated) || (of_threshold && self.has(Bug::EraseAtThreshold))
     }

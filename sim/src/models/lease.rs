@@ -12,10 +12,10 @@ use super::{Searched, search};
 /// How long a node is fresh after it asked, and how long the barrier waits, in ticks.
 const W: u8 = 2;
 /// How many voters lie.
-const LIARS: usize = 1;
+const BYZANTINE_NODES: usize = 1;
 
 const SILENT: &str = "after the barrier no honest holder contributes by the old state";
-const NOT_STOPPED: &str = "one liar cannot keep a node stale whose history the honest voters share";
+const NOT_STOPPED: &str = "one Byzantine voter cannot keep a node stale whose history the honest voters share";
 
 /// Planted: a rule left out.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -78,8 +78,8 @@ struct Holder {
     position: Position,
     /// Ticks since the open question was sent. `W` stands for more.
     question: Option<u8>,
-    /// The liar has answered the question with whatever counts.
-    liar_counts: bool,
+    /// The Byzantine node has answered the question with whatever counts.
+    byzantine_counts: bool,
     /// Ticks that count against the lease; below `W` the holder is fresh.
     lease: Option<u8>,
     /// The barrier has its signed head with the revocation: it has confirmed.
@@ -111,8 +111,8 @@ enum Act {
     Answer(usize),
     /// The network brings the answer.
     Arrive(usize),
-    /// The liar answers what counts for this holder (true), or what does not.
-    LiarAnswers(bool),
+    /// The Byzantine node answers what counts for this holder (true), or what does not.
+    ByzantineAnswers(bool),
     /// The holder starts anew: question and lease were in RAM.
     Restart,
     /// A voter starts anew. Only with [`Bug::PositionForgotten`] does that take anything away.
@@ -138,7 +138,7 @@ impl Lease {
     /// B = min(n, n - M + f + 1): how many voters' heads the barrier needs.
     fn barrier_quorum(&self) -> usize {
         let majority = self.voters / 2 + 1;
-        self.voters.min(self.voters - majority + LIARS + 1) - usize::from(self.has(Bug::SmallQuorum))
+        self.voters.min(self.voters - majority + BYZANTINE_NODES + 1) - usize::from(self.has(Bug::SmallQuorum))
     }
 
     /// Whether a node at this position shows the barrier a head that counts.
@@ -160,17 +160,17 @@ impl Lease {
         let own = holder.votes && !self.has(Bug::OwnAnswerIgnored);
         let counts = |voter: &&Voter| matches!(voter.answer, Answer::Arrived(at) if self.counts(at, holder.position));
         let counted = state.voters.iter().filter(counts).count();
-        if counted + usize::from(own) + usize::from(holder.liar_counts) >= self.lease_quorum() {
+        if counted + usize::from(own) + usize::from(holder.byzantine_counts) >= self.lease_quorum() {
             let age = if self.has(Bug::LeaseFromArrival) { 0 } else { age };
             state.holder.lease = Some(age).filter(|age| *age < W);
             close_question(state);
         }
     }
 
-    /// The liar's head counts from the beginning.
+    /// The Byzantine node's head counts from the beginning.
     fn settle_barrier(&self, state: &mut State) {
         let own = state.holder.votes && state.holder.heard;
-        let heard = state.voters.iter().filter(|voter| voter.heard).count() + usize::from(own) + LIARS;
+        let heard = state.voters.iter().filter(|voter| voter.heard).count() + usize::from(own) + BYZANTINE_NODES;
         if state.barrier == Barrier::Gathering && heard >= self.barrier_quorum() {
             state.barrier = Barrier::Waiting(0);
             // What the barrier has heard matters no more: one state instead of many.
@@ -178,10 +178,10 @@ impl Lease {
         }
     }
 
-    /// One question, answered by all honest voters after the liar said what it wants: is the holder fresh?
-    fn fresh_in_spite(&self, state: &State, liar_counts: bool) -> bool {
+    /// One question, answered by all honest voters after the Byzantine node said what it wants: is the holder fresh?
+    fn fresh_in_spite(&self, state: &State, byzantine_counts: bool) -> bool {
         let mut state = state.clone();
-        for act in [Act::Ask, Act::LiarAnswers(liar_counts)] {
+        for act in [Act::Ask, Act::ByzantineAnswers(byzantine_counts)] {
             state = self.step(&state, act).unwrap_or(state);
         }
         let voters = state.voters.len();
@@ -217,8 +217,8 @@ impl Lease {
                 Answer::Sent(position) => state.voters[at].answer = Answer::Arrived(position),
                 _ => return None,
             },
-            Act::LiarAnswers(true) if holder.question.is_some() => holder.liar_counts = true,
-            Act::LiarAnswers(false) if self.has(Bug::DisagreementStops) => close_question(&mut state),
+            Act::ByzantineAnswers(true) if holder.question.is_some() => holder.byzantine_counts = true,
+            Act::ByzantineAnswers(false) if self.has(Bug::DisagreementStops) => close_question(&mut state),
             Act::Restart => {
                 state.holder.lease = None;
                 close_question(&mut state);
@@ -245,7 +245,7 @@ impl Lease {
 
 fn close_question(state: &mut State) {
     state.holder.question = None;
-    state.holder.liar_counts = false;
+    state.holder.byzantine_counts = false;
     state.voters.iter_mut().for_each(|voter| voter.answer = Answer::None);
 }
 
@@ -260,10 +260,17 @@ impl Model for Lease {
 
     fn init_states(&self) -> Vec<State> {
         let start = |votes: bool| State {
-            holder: Holder { votes, position: Before, question: None, liar_counts: false, lease: None, heard: false },
+            holder: Holder {
+                votes,
+                position: Before,
+                question: None,
+                byzantine_counts: false,
+                lease: None,
+                heard: false,
+            },
             voters: vec![
                 Voter { position: Before, answer: Answer::None, heard: false };
-                self.voters - LIARS - usize::from(votes)
+                self.voters - BYZANTINE_NODES - usize::from(votes)
             ],
             barrier: Barrier::Gathering,
         };
@@ -271,7 +278,7 @@ impl Model for Lease {
     }
 
     fn actions(&self, state: &State, acts: &mut Vec<Act>) {
-        acts.extend([Act::Tick, Act::Ask, Act::LiarAnswers(true), Act::LiarAnswers(false), Act::Restart]);
+        acts.extend([Act::Tick, Act::Ask, Act::ByzantineAnswers(true), Act::ByzantineAnswers(false), Act::Restart]);
         acts.extend([Act::HolderConfirms, Act::BarrierAnswers, Act::ShowHolder(Revoked), Act::ShowHolder(Forked)]);
         for at in 0..state.voters.len() {
             acts.extend([Act::ShowVoter(at, Revoked), Act::ShowVoter(at, Forked)]);

@@ -58,8 +58,8 @@ struct Holder {
     position: Position,
     /// Ticks since the open question was sent. `W` stands for more.
     question: Option<u8>,
-    /// The liar has answered the question with whatever counts.
-    liar_counts: bool,
+    /// The Byzantine node has answered the question with whatever counts.
+    byzantine_counts: bool,
     /// Ticks that count against the lease.
     lease: Option<u8>,
     /// The barrier has its signature over the head of the change.
@@ -88,7 +88,7 @@ enum Act {
     ShowVoter(usize),
     Ask,
     Answer(usize),
-    LiarAnswers,
+    ByzantineAnswers,
     /// A signed head of the change, or a position, comes to the barrier.
     Tell(usize),
     /// The holder's signed head of the change does.
@@ -114,14 +114,14 @@ impl Voters {
         let Some(age) = holder.question else { return };
         let votes = |voter: &&Voter| if holder.position == Before { voter.before } else { voter.after };
         let counts = |voter: &&Voter| voter.answer.is_some_and(|answer| answer <= holder.position);
-        let counted = state.voters.iter().filter(votes).filter(counts).count() + usize::from(holder.liar_counts);
+        let counted = state.voters.iter().filter(votes).filter(counts).count() + usize::from(holder.byzantine_counts);
         if counted >= M {
             state.holder.lease = Some(age).filter(|age| *age < W);
             close_question(state);
         }
     }
 
-    /// The liar has signed everything from the beginning.
+    /// The Byzantine node has signed everything from the beginning.
     fn settle_barrier(&self, state: &mut State) {
         let before = 1 + state.voters.iter().filter(|voter| voter.before && voter.told >= Changed).count();
         let after = 1 + state.voters.iter().filter(|voter| voter.after && voter.told == Revoked).count();
@@ -161,7 +161,7 @@ impl Voters {
             Act::Answer(at) if state.holder.question.is_some() && state.voters[at].answer.is_none() => {
                 state.voters[at].answer = Some(state.voters[at].position);
             }
-            Act::LiarAnswers if state.holder.question.is_some() => state.holder.liar_counts = true,
+            Act::ByzantineAnswers if state.holder.question.is_some() => state.holder.byzantine_counts = true,
             Act::Tell(at) if state.barrier == Barrier::Gathering => state.voters[at].told = state.voters[at].position,
             Act::HolderTells if state.barrier == Barrier::Gathering => {
                 state.holder.told = state.holder.position != Before;
@@ -180,7 +180,7 @@ impl Voters {
 
 fn close_question(state: &mut State) {
     state.holder.question = None;
-    state.holder.liar_counts = false;
+    state.holder.byzantine_counts = false;
     state.voters.iter_mut().for_each(|voter| voter.answer = None);
 }
 
@@ -195,14 +195,21 @@ impl Model for Voters {
     fn init_states(&self) -> Vec<State> {
         let voter = |before, after| Voter { before, after, position: Before, answer: None, told: Before };
         vec![State {
-            holder: Holder { position: Before, question: None, liar_counts: false, lease: None, told: false },
+            holder: Holder { position: Before, question: None, byzantine_counts: false, lease: None, told: false },
             voters: [voter(true, true), voter(true, false), voter(false, true)],
             barrier: Barrier::Gathering,
         }]
     }
 
     fn actions(&self, state: &State, acts: &mut Vec<Act>) {
-        acts.extend([Act::Tick, Act::ShowHolder, Act::Ask, Act::LiarAnswers, Act::HolderTells, Act::BarrierAnswers]);
+        acts.extend([
+            Act::Tick,
+            Act::ShowHolder,
+            Act::Ask,
+            Act::ByzantineAnswers,
+            Act::HolderTells,
+            Act::BarrierAnswers,
+        ]);
         for at in 0..state.voters.len() {
             acts.extend([Act::ShowVoter(at), Act::Answer(at), Act::Tell(at)]);
         }

@@ -58,7 +58,7 @@ struct Collecting {
 
 /// What the client is told beside the report.
 pub(super) enum Told {
-    Ordered(Outcome),
+    Committed(Outcome),
     Rotated(Box<KeyCertificate>),
 }
 
@@ -81,12 +81,12 @@ impl Node {
         let Some(entry) = digest.and_then(|digest| self.barriers.placed.get(&digest)).copied() else {
             // Applied before the last start: this node cannot tell.
             let report = Report::unenforced(index);
-            env.reply(ticket, Reply::Ordered { index, outcome, report: Some(Box::new(report)) });
+            env.reply(ticket, Reply::Committed { index, outcome, report: Some(Box::new(report)) });
             return Ok(());
         };
         let members: Vec<NodeId> = self.genesis.members.keys().copied().collect();
         let holders = holders_of_change(self.tables(), &outcome, members, |node| self.applied_by(node))?;
-        self.collect(env, ticket, entry, holders, Told::Ordered(outcome))
+        self.collect(env, ticket, entry, holders, Told::Committed(outcome))
     }
 
     /// A rotation takes the versions before away with the entry that made the new one active.
@@ -156,9 +156,9 @@ impl Node {
 
     fn look_answered(&mut self, env: &mut Env<'_>, ticket: u64) -> Result<(), Halt> {
         let Some(collecting) = self.barriers.waiting.get(&ticket) else { return Ok(()) };
-        let liars = self.liars();
+        let equivocators = self.equivocators();
         let Some(barrier) = self.barriers.open.get_mut(&collecting.entry.index) else { return Ok(()) };
-        barrier.leave_out(env.boot_ms, &liars);
+        barrier.leave_out(env.boot_ms, &equivocators);
         let reachable = |node| !collecting.silent.contains(&node);
         match barrier.progress(collecting.begun_ms, env.boot_ms, reachable) {
             Progress::Done(enforced) => self.answer_enforced(env, ticket, enforced),
@@ -182,7 +182,7 @@ impl Node {
         let report = Report { index, enforced, positions, holders, staleness_ms, place, began: None, endorsements };
         let report = Some(Box::new(report));
         let reply = match told {
-            Told::Ordered(outcome) => Reply::Ordered { index, outcome, report },
+            Told::Committed(outcome) => Reply::Committed { index, outcome, report },
             Told::Rotated(certificate) => Reply::Created { certificate, report },
         };
         env.reply(ticket, reply);

@@ -91,7 +91,7 @@ enum Awaited {
         node: NodeId,
         second: bool,
     },
-    Patience(Patience),
+    Timeout(Patience),
     /// That the state goes on.
     Epoch,
 }
@@ -131,20 +131,20 @@ impl Node {
         verified: &VerifiedRequest,
         before: Option<&Job>,
     ) -> Result<(Arc<LoadedKey>, Coordinator, Vec<Effect>), Stop> {
-        let (standing, loaded) = self.hosting(env, |host| {
+        let (auth_context, loaded) = self.hosting(env, |host| {
             let Node { gate, frost, .. } = host.node;
-            let standing = gate.standing(&host, verified)?;
+            let auth_context = gate.standing(&host, verified)?;
             let loaded =
-                frost.key(&host, standing.allows_messages(gate.clocks(&host)?, verified, &wanted.messages)?)?;
-            Ok((standing, loaded))
+                frost.key(&host, auth_context.allows_messages(gate.clocks(&host)?, verified, &wanted.messages)?)?;
+            Ok((auth_context, loaded))
         })?;
         let core = loaded.core();
         let mut plan = self.plan(env.boot_ms, wanted, &loaded);
         // A request that begins anew takes two rounds.
-        if before.is_none() && !standing.two_rounds() {
+        if before.is_none() && !auth_context.two_rounds() {
             let is_other = |node: &&NodeId| **node != self.me && !self.is_silent(**node, env.boot_ms);
             let others: Vec<NodeId> = plan.preference.iter().filter(is_other).copied().collect();
-            let since_ms = loaded.nonces_since_ms(standing.committed_ms());
+            let since_ms = loaded.nonces_since_ms(auth_context.committed_ms());
             let demand = Demand { pairs: wanted.messages.len(), since_ms, now_ms: env.now_ms };
             plan.drawn = self.draw(env, &loaded, &others, demand);
         }
@@ -155,7 +155,7 @@ impl Node {
             }
         }
         // This coordinator keeps no count. It claims the start of its block until holders refuse, so the limit rests on them alone.
-        if standing.limits().uses.is_some() {
+        if auth_context.limits().uses.is_some() {
             let block = serials_of(self.tables(), &core.key, core.version, self.me).map_err(Halt::from)?;
             for session in &mut plan.sessions {
                 let random = session.as_bytes().first_chunk().copied().unwrap_or_default();
@@ -218,8 +218,8 @@ impl Node {
                 Effect::Finish(node, signers) => {
                     self.call(env, id, (node, signers.session(), true), &signers.signers().call());
                 }
-                Effect::Wait(patience) => {
-                    self.await_time(env, SIGN_PATIENCE_MS, Call { job: id, what: Awaited::Patience(patience) });
+                Effect::Wait(timeout) => {
+                    self.await_time(env, SIGN_PATIENCE_MS, Call { job: id, what: Awaited::Timeout(timeout) });
                 }
                 Effect::Misbehaved { node, refusal, blame } => {
                     self.left_out(env, id, node, &refusal, blame.as_deref())?
@@ -364,8 +364,8 @@ impl Node {
             && self.jobs.contains_key(&job)
             && refusal.code == ErrorCode::DeadlineExceeded
         {
-            // Its nonces are gone: what is in stock of it may be of an earlier start.
-            self.stock.forget(from);
+            // Its nonces are gone: its pooled commitments may be from an earlier boot.
+            self.pool.forget(from);
         }
         let answer = match (said, second) {
             (Ok(WorkAnswer::Commitments(commitments)), false) => Answer::Commitments(commitments),
@@ -380,12 +380,12 @@ impl Node {
     pub(super) fn unanswered(&mut self, env: &mut Env<'_>, number: u64) -> Result<(), Halt> {
         let Some(Call { job, what }) = self.calls.remove(&number) else { return Ok(()) };
         match what {
-            Awaited::Answer { .. } | Awaited::Patience(_) if env.has(Bug::NobodyElse) => Ok(()),
+            Awaited::Answer { .. } | Awaited::Timeout(_) if env.has(Bug::NobodyElse) => Ok(()),
             Awaited::Answer { session, node, .. } => {
                 self.silent.insert(node, env.boot_ms + SILENT_MS);
                 self.tell(env, job, Input::Answer { from: node, session, answer: Answer::Silent })
             }
-            Awaited::Patience(patience) => self.tell(env, job, Input::Patience(patience)),
+            Awaited::Timeout(timeout) => self.tell(env, job, Input::Patience(timeout)),
             Awaited::Epoch => self.begin_anew(env, job),
         }
     }

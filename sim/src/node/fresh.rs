@@ -204,10 +204,10 @@ impl Node {
     /// Takes a position of a barrier, whose signature was checked: whether the word of its node counts.
     pub(super) fn counts(&mut self, env: &mut Env<'_>, signed: &SignedPosition) -> Result<bool, Halt> {
         self.with_lease(env, |lease, _, _| Ok(lease.compare_one(signed).1))?;
-        Ok(!self.liars().contains(&signed.position.node))
+        Ok(!self.equivocators().contains(&signed.position.node))
     }
 
-    pub(super) fn liars(&self) -> BTreeSet<NodeId> {
+    pub(super) fn equivocators(&self) -> BTreeSet<NodeId> {
         self.keeper.lease.liars()
     }
 
@@ -296,7 +296,7 @@ impl Node {
         self.keeper.lease.fresh(self.lease_clock_ms(env), staleness_ms).is_some() && !self.withholds(body, env.now_ms)
     }
 
-    /// Whether a request that is on its way to the log takes away what this one asks for.
+    /// Whether a request that is on its way to the log withdraws what this one asks for.
     pub(crate) fn withholds(&self, body: &RequestBody<impl AsCommand>, now_ms: u64) -> bool {
         self.keeper.withdrawn.hit(body, now_ms)
     }
@@ -330,7 +330,7 @@ impl Node {
         Ok(())
     }
 
-    /// Stops acting on what a good request takes away until the state holds what became of it, or it has expired.
+    /// Stops acting on what a good request withdraws until the state holds what became of it, or it has expired.
     fn withhold(&mut self, env: &Env<'_>, request: &SignedRequest) -> Result<bool, Stop> {
         let tables = self.disk.live(Column::State);
         let checked = Subject::withdrawn_by(tables, &self.cluster, env.now_ms, request).map_err(Halt::from)??;
@@ -341,7 +341,7 @@ impl Node {
         Ok(true)
     }
 
-    /// Stops acting on the right that a request takes away, and tells everybody else to.
+    /// Stops acting on the right that a request withdraws, and tells everybody else to.
     pub(super) fn spread_withdrawal(&mut self, env: &mut Env<'_>, request: &SignedRequest) -> Result<(), Halt> {
         if matches!(settled(self.withhold(env, request))?, Ok(true)) {
             let call = encode(&WorkCall::Withdrawn(request.clone()));

@@ -119,10 +119,10 @@ impl Node {
             Outcome::Refused(refusal) => env.reply(ticket, Reply::Refused(refusal.clone())),
             Outcome::Generating { key, version } => drop(self.waiting.insert(ticket, (*key, *version))),
             outcome => match decode(payload)? {
-                Payload::Request(request) if takes_away(&request) => {
+                Payload::Request(request) if is_withdrawal(&request) => {
                     self.enforce(env, ticket, index, &request, outcome.clone())?;
                 }
-                _ => env.reply(ticket, Reply::Ordered { index, outcome: outcome.clone(), report: None }),
+                _ => env.reply(ticket, Reply::Committed { index, outcome: outcome.clone(), report: None }),
             },
         }
         Ok(())
@@ -216,7 +216,7 @@ impl Node {
 }
 
 /// Whether a request takes a right away.
-fn takes_away(request: &SignedRequest) -> bool {
+fn is_withdrawal(request: &SignedRequest) -> bool {
     decode::<RequestBody>(&request.body.0).is_ok_and(|body| body.action.takes_away())
 }
 

@@ -153,7 +153,7 @@ impl Ledger {
         self.keys.insert(place, secret);
     }
 
-    /// Something leaves a node, before anything evil is made of it: what it drew, and for whom.
+    /// Something leaves a node, before anything Byzantine is made of it: what it drew, and for whom.
     pub(crate) fn sent(&mut self, from: NodeId, call: &[u8]) {
         match shares_in(call) {
             Some(WorkCall::Generate(message)) => self.said(from, &message),
@@ -235,7 +235,7 @@ impl Ledger {
         }
     }
 
-    /// Something reached a node. What an evil sender gives away that is not its own does not count: everybody may give away what
+    /// Something reached a node. What a Byzantine sender gives away that is not its own does not count: everybody may give away what
     /// it knows.
     pub(crate) fn received(&mut self, from: NodeId, receiver: NodeId, honest: bool, call: &[u8]) {
         let (digest, to) = match shares_in(call) {

@@ -14,7 +14,7 @@ use crate::node::Reply;
 
 /// Tries after which a request for signatures is given up while there are faults.
 const TRIES: u32 = 8;
-/// Tries of somebody who wants what is being taken away.
+/// Tries of somebody who wants what is being withdrawn.
 const SIEGE_TRIES: u32 = 14;
 /// After an answer that may be better elsewhere, milliseconds.
 const ELSEWHERE_MS: u64 = 200;
@@ -59,12 +59,12 @@ impl World {
         let Some((node, request)) = self.clients.ask_again(START_MS + self.now_ms, ticket) else { return };
         let Some(op) = self.clients.op(ticket) else { return };
         let tries = op.tries;
-        let patience_ms = op.wish.goal.patience_ms();
+        let timeout_ms = op.wish.goal.timeout_ms();
         let question = Box::new((request, op.wish.messages.clone()));
         for at_ms in self.network.arrivals(&self.options, &mut self.count, self.now_ms) {
             self.push(at_ms, Event::Ask { node, ticket, question: question.clone() });
         }
-        self.push(self.now_ms + patience_ms, Event::Again { ticket, tries });
+        self.push(self.now_ms + timeout_ms, Event::Again { ticket, tries });
     }
 
     /// An answer is missing or was no good: another node is asked, or it is given up.
@@ -128,24 +128,24 @@ impl World {
         let goal = op.wish.goal;
         let open = op.open;
         let tries = op.tries;
-        let honest = !self.options.evil.contains(&from);
+        let honest = !self.options.byzantine.contains(&from);
         let is_withdrawal = op.wish.action.takes_away();
         match reply {
             Reply::Signed { signatures, certificate } => self.told_signed(from, ticket, &signatures, &certificate),
             Reply::Created { certificate, report } => self.told_created(from, ticket, &certificate, report.as_deref()),
-            Reply::Ordered { index, outcome, report } if is_withdrawal => {
+            Reply::Committed { index, outcome, report } if is_withdrawal => {
                 if honest {
                     self.oracle.told(from, index, &outcome)?;
                 }
                 self.told_withdrawn(from, ticket, Err((index, &outcome)), report.as_deref())
             }
-            Reply::Ordered { index, outcome, .. } => {
-                // An evil node may say so when it is not; a real client looks at the key afterwards.
+            Reply::Committed { index, outcome, .. } => {
+                // A Byzantine node may say so when it is not; a real client looks at the key afterwards.
                 self.clients.close(ticket);
                 if honest { self.oracle.told(from, index, &outcome) } else { Ok(()) }
             }
             Reply::Refused(refusal) if open => {
-                let honest_nodes = self.slots.len() - self.options.evil.len();
+                let honest_nodes = self.slots.len() - self.options.byzantine.len();
                 let done = match goal {
                     // Asked of one honest node after the other; of many, as many as can vote.
                     Goal::ProveSilent => tries as usize >= honest_nodes.min(symbolon_protocol::limits::VOTERS),
@@ -180,7 +180,7 @@ impl World {
         let tries = op.tries;
         let who = op.wish.who;
         let key = op.wish.key;
-        let honest = !self.options.evil.contains(&from);
+        let honest = !self.options.byzantine.contains(&from);
         let judged = self.oracle.signature(op.wish.key, &op.wish.messages, signatures, certificate);
         if honest {
             judged.clone()?;
@@ -203,7 +203,7 @@ impl World {
         if open {
             self.ask_on(ticket);
         }
-        // Whoever signs a lot asks the same node again: then there are nonces in stock.
+        // Whoever signs often asks the same node again: then there are commitments in its pool.
         if let (true, Goal::Sign, Some(key)) = (open && self.calm_since.is_none(), goal, key)
             && self.misfortune.chance(self.options.burst)
         {
@@ -223,7 +223,7 @@ impl World {
         certificate: &KeyCertificate,
         report: Option<&Report>,
     ) -> Result<(), Violation> {
-        let honest = !self.options.evil.contains(&from);
+        let honest = !self.options.byzantine.contains(&from);
         let Some(op) = self.clients.op(ticket) else { return Ok(()) };
         let goal = op.wish.goal;
         let open = op.open;

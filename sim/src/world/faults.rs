@@ -24,7 +24,7 @@ impl World {
 
     fn running(&self, honest_only: bool) -> Vec<NodeId> {
         let fits =
-            self.slots.iter().filter(|(_, slot)| slot.running.is_some() && !(honest_only && slot.evil.is_some()));
+            self.slots.iter().filter(|(_, slot)| slot.running.is_some() && !(honest_only && slot.byzantine.is_some()));
         fits.map(|(id, _)| *id).collect()
     }
 
@@ -101,7 +101,7 @@ impl World {
         self.some_time(self.options.isolate_ms, Event::CutSomewhere);
     }
 
-    /// Faults are over: all nodes run, an honest one leads, everything arrives. Evil nodes go on.
+    /// Faults are over: all nodes run, an honest one leads, everything arrives. Byzantine nodes go on.
     pub(super) fn calm_down(&mut self) -> Result<(), Violation> {
         self.calm_since = Some(self.now_ms);
         self.network.heal();

@@ -10,7 +10,7 @@ use super::{Event, START_MS, Violation, World};
 use crate::byzantine::Part;
 use crate::count::situation;
 
-/// How far an evil leader sets its entries back, at most, milliseconds.
+/// How far a Byzantine leader sets its entries back, at most, milliseconds.
 const BACK_MS: u64 = 20_000;
 
 impl World {
@@ -28,11 +28,11 @@ impl World {
         }
         let mut time_ms = slot.clock_ms(START_MS + self.now_ms);
         let mut payloads = vec![bytes];
-        if let (Some(evil), Some(node)) = (&mut slot.evil, &slot.running)
+        if let (Some(byzantine), Some(node)) = (&mut slot.byzantine, &slot.running)
             && self.calm_since.is_none()
-            && evil.lies(Part::Leader, &mut self.count)
+            && byzantine.lies(Part::Leader, &mut self.count)
         {
-            payloads = payloads.iter().flat_map(|bytes| evil.orders(node, bytes)).collect();
+            payloads = payloads.iter().flat_map(|bytes| byzantine.orders(node, bytes)).collect();
             // As far from the true time as honest nodes let pass, and any time back.
             let ahead_ms = limits::ENTRY_AHEAD_MS - 2 * self.options.skew_ms;
             time_ms = time_ms.saturating_sub(BACK_MS) + self.chaos.below(BACK_MS + ahead_ms);

@@ -1,4 +1,4 @@
-//! Faults beside crashes: links, pauses, full disks and clocks of honest nodes; and what befalls nodes that are counted as evil.
+//! Faults beside crashes: links, pauses, full disks and clocks of honest nodes; and what befalls nodes that are counted as Byzantine.
 
 use symbolon_protocol::id::NodeId;
 
@@ -17,13 +17,13 @@ const JUMPS_MS: [i64; 4] = [15_000, 100_000, 600_000, 365 * 24 * 3_600_000];
 const BACK_MS: (u64, u64) = (500, 9_000);
 
 impl World {
-    /// Draws when these begin, and what becomes of evil nodes.
+    /// Draws when these begin, and what becomes of Byzantine nodes.
     pub(super) fn begin_misfortunes(&mut self) {
         self.some_misfortune(self.options.links_ms, Event::LinksFail);
         self.some_misfortune(self.options.pause_ms, Event::PauseSomewhere);
         self.some_misfortune(self.options.full_ms, Event::DiskFull);
         self.some_misfortune(self.options.jump_ms, Event::ClockJumps);
-        for node in self.options.evil.clone() {
+        for node in self.options.byzantine.clone() {
             self.some_misfortune(self.options.twice_ms, Event::Twice { node });
             self.some_misfortune(self.options.back_ms, Event::Image { node });
             self.some_misfortune(self.options.gone_ms, Event::Gone { node });
@@ -84,7 +84,7 @@ impl World {
         self.some_misfortune(self.options.jump_ms, Event::ClockJumps);
     }
 
-    /// Everything works again, but for evil nodes.
+    /// Everything works again, but for Byzantine nodes.
     pub(super) fn end_misfortunes(&mut self) {
         for slot in self.slots.values_mut() {
             slot.paused_until_ms = 0;

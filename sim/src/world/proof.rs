@@ -34,7 +34,7 @@ impl World {
             return Ok(Some(format!("`{}` (ticket {ticket}) is not answered", op.wish.action.name())));
         }
         let length = self.order.length();
-        for (id, slot) in self.slots.iter().filter(|(_, slot)| slot.evil.is_none()) {
+        for (id, slot) in self.slots.iter().filter(|(_, slot)| slot.byzantine.is_none()) {
             match slot.running.as_ref().map(crate::node::Node::next_index) {
                 Some(next) if next == length => {}
                 next => return Ok(Some(format!("node {id} is at {next:?} of {length} entries"))),
@@ -54,7 +54,7 @@ impl World {
         let last_message = self.queue.iter().rfind(|(_, event)| is_message(event));
         let end_ms = last_message.map_or(self.now_ms, |((at_ms, _), _)| *at_ms) + REST_MS;
         while self.options.seed.is_multiple_of(REST) {
-            let mut honest = self.slots.iter().filter(|(_, slot)| slot.evil.is_none());
+            let mut honest = self.slots.iter().filter(|(_, slot)| slot.byzantine.is_none());
             let open = honest.find_map(|(id, slot)| Some((*id, slot.running.as_ref()?.open()?)));
             match open {
                 None => break,
@@ -71,7 +71,7 @@ impl World {
     /// that expires within it may sign or refuse.
     pub(super) fn honest_clocks(&self) -> RangeInclusive<u64> {
         let now_ms = START_MS + self.now_ms;
-        let clocks = || self.slots.values().filter(|slot| slot.evil.is_none()).map(|slot| slot.clock_ms(now_ms));
+        let clocks = || self.slots.values().filter(|slot| slot.byzantine.is_none()).map(|slot| slot.clock_ms(now_ms));
         clocks().fold(now_ms, u64::min)..=clocks().fold(now_ms, u64::max)
     }
 

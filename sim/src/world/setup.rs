@@ -12,7 +12,7 @@ use symbolon_protocol::wire::encode;
 
 use super::{START_MS, Slot, World};
 use crate::bugs::Bug;
-use crate::byzantine::Evil;
+use crate::byzantine::Byzantine;
 use crate::client::{Clients, admin_of};
 use crate::count::Counters;
 use crate::draw::Draw;
@@ -74,10 +74,10 @@ impl World {
             let disk = Node::install(&genesis, node, identity_seed(options.seed, node));
             let reach = i64::try_from(options.skew_ms).ok()?;
             let skew_ms = i64::try_from(chaos.below(2 * options.skew_ms + 1)).ok()? - reach;
-            let evil = options.evil.contains(&node).then(|| Evil::new(&options, node, bug));
+            let byzantine = options.byzantine.contains(&node).then(|| Byzantine::new(&options, node, bug));
             let rate = 1000 - options.drift + clocks.below(2 * options.drift + 1);
             let begun_ms = clocks.below(1_000_000);
-            slots.insert(node, Slot { down: Some(disk), evil, skew_ms, rate, begun_ms, ..Slot::default() });
+            slots.insert(node, Slot { down: Some(disk), byzantine, skew_ms, rate, begun_ms, ..Slot::default() });
         }
         let clients = Clients::new(&options, &genesis, bug);
         Some(Self {
@@ -92,7 +92,7 @@ impl World {
             order: Order::default(),
             clients,
             start: start_entry(&options, &genesis),
-            oracle: Oracle::new(genesis, options.evil.clone(), options.seed),
+            oracle: Oracle::new(genesis, options.byzantine.clone(), options.seed),
             chaos,
             misfortune: Draw::new(options.seed, "misfortune"),
             verified: Verified::default(),

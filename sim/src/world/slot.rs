@@ -1,6 +1,6 @@
 //! A place for a node: it runs there, or its disk waits for the next start.
 
-use crate::byzantine::Evil;
+use crate::byzantine::Byzantine;
 use crate::disk::Disk;
 use crate::node::Node;
 
@@ -15,7 +15,7 @@ pub(super) struct Slot {
     pub(super) boot: u64,
     /// The disk while it does not run.
     pub(super) down: Option<Disk>,
-    pub(super) evil: Option<Evil>,
+    pub(super) byzantine: Option<Byzantine>,
     /// Starts so far, of both that run under one name.
     pub(super) boots: u64,
     /// The other one, where two run under one name.

@@ -1,4 +1,4 @@
-//! Rights that are taken away: what clients are told of that, and the sieges in which it must hold.
+//! Rights that are withdrawn: what clients are told of that, and the sieges in which it must hold.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ const BEFORE_SIEGE_MS: u64 = 300;
 
 impl World {
     /// Somebody is about to take a right away. Now and then some nodes are to hear of it as late as can be, while clients ask
-    /// them for signatures: the log is withheld from them, by an evil leader that shows them its old head or by nobody in
+    /// them for signatures: the log is withheld from them, by a Byzantine leader that shows them its old head or by nobody in
     /// particular, or they are cut off together. How long the request waits for that, milliseconds.
     pub(super) fn besiege(&mut self, wish: &Wish) -> Option<u64> {
         if self.calm_since.is_some() || !self.siege.chance(self.options.siege) {
@@ -30,10 +30,10 @@ impl World {
         self.siege.shuffle(&mut victims);
         let most = (self.slots.len() / 2).max(1) as u64;
         victims.truncate(usize::try_from(self.siege.between(1, most)).unwrap_or(1));
-        let runs = |slot: &super::Slot| slot.evil.is_some() && slot.running.is_some() && self.options.lies();
-        let evil: Vec<NodeId> = self.slots.iter().filter(|(_, slot)| runs(slot)).map(|(node, _)| *node).collect();
-        let evil = self.siege.pick(&evil);
-        match (self.siege.below(4), evil) {
+        let runs = |slot: &super::Slot| slot.byzantine.is_some() && slot.running.is_some() && self.options.lies();
+        let byzantine: Vec<NodeId> = self.slots.iter().filter(|(_, slot)| runs(slot)).map(|(node, _)| *node).collect();
+        let byzantine = self.siege.pick(&byzantine);
+        match (self.siege.below(4), byzantine) {
             (0 | 3, _) => {
                 // Nodes of this level have a lease only once they were asked for something.
                 self.try_at(&victims, wish);
@@ -48,8 +48,8 @@ impl World {
                 let next = |node: &NodeId| self.slots.get(node)?.running.as_ref().map(crate::node::Node::next_index);
                 let shown: BTreeMap<NodeId, u64> =
                     victims.iter().filter_map(|node| Some((*node, next(node)?.checked_sub(1)?))).collect();
-                let evil = self.slots.values_mut().filter_map(|slot| slot.evil.as_mut());
-                evil.for_each(|evil| evil.withhold(shown.clone()));
+                let byzantine = self.slots.values_mut().filter_map(|slot| slot.byzantine.as_mut());
+                byzantine.for_each(|byzantine| byzantine.withhold(shown.clone()));
             }
             _ => self.withhold(&victims, until_ms),
         }
@@ -76,7 +76,7 @@ impl World {
         claim: Result<&KeyCertificate, (u64, &Outcome)>,
         report: Option<&Report>,
     ) -> Result<(), Violation> {
-        let honest = !self.options.evil.contains(&from);
+        let honest = !self.options.byzantine.contains(&from);
         let Some(op) = self.clients.op(ticket) else { return Ok(()) };
         let open = op.open;
         let tries = op.tries;
@@ -122,7 +122,7 @@ impl World {
         checked: &Checked,
         report: Option<&Report>,
     ) {
-        let (what, liars) = match checked.enforced {
+        let (what, tolerated) = match checked.enforced {
             Enforced::No => return self.count.situation(situation::NOT_ENFORCED),
             Enforced::Crash => (situation::ENFORCED_CRASH, 0),
             Enforced::Byzantine => (situation::ENFORCED_BYZANTINE, 1),
@@ -133,7 +133,7 @@ impl World {
         if waited_ms > 0 && checked.missing.iter().any(|node| rate(node) + 20 <= rate(&from)) {
             self.count.situation(situation::SLOW_CLOCK);
         }
-        if self.options.evil.len() > liars {
+        if self.options.byzantine.len() > tolerated {
             return;
         }
         match claim {
@@ -151,7 +151,7 @@ impl World {
         }
     }
 
-    /// Asks each of some nodes for a signature with what a wish takes away.
+    /// Asks each of some nodes for a signature with what a wish withdraws.
     fn try_at<'a>(&mut self, nodes: impl IntoIterator<Item = &'a NodeId>, taken: &Wish) {
         for node in nodes {
             if let Some(wish) = self.clients.besieger(taken) {

@@ -273,7 +273,7 @@ fn bugs_around_multiparty_sessions_are_found() {
     assert!(lost.contains(Scenario::LostRevocation.fails_with().unwrap()), "{lost}");
 }
 
-/// One seed has one liar, the other two.
+/// One seed has one Byzantine node, the other two.
 #[test]
 fn false_contributions_cause_no_wrong_result() {
     for played in [0, 1].map(|number| play(Scenario::Spoilers.seed(number))) {
@@ -282,7 +282,7 @@ fn false_contributions_cause_no_wrong_result() {
     }
 }
 
-/// One seed has one liar, the other two.
+/// One seed has one Byzantine node, the other two.
 #[test]
 fn false_prf_values_cause_no_undecryptable_ciphertext() {
     for played in [0, 1].map(|number| play(Scenario::PostQuantum.seed(number))) {

@@ -14,7 +14,7 @@ mod tests;
 
 use self::admission::Admission;
 use self::backups::BackupQueries;
-use self::orders::Orders;
+use self::orders::Committer;
 use self::peers::PeerRouter;
 use self::reads::Reads;
 use super::audit::Audit;
@@ -26,7 +26,7 @@ use super::holder::Holder;
 use super::types::Platform;
 
 pub(crate) struct Api<P: Platform> {
-    pub(crate) orders: Orders<P>,
+    pub(crate) committer: Committer<P>,
     pub(crate) reads: Reads<P>,
     pub(crate) router: PeerRouter<P>,
 }
@@ -41,7 +41,7 @@ impl<P: Platform> Api<P> {
     ) -> Self {
         let admission = Admission::new(consensus, holder);
         Self {
-            orders: Orders::new(consensus, holder, &admission),
+            committer: Committer::new(consensus, holder, &admission),
             reads: Reads::new(consensus, (holder, dealing), audit, health, &admission, BackupQueries::new(backup)),
             router: PeerRouter::new(consensus, holder, dealing, audit, &admission),
         }

@@ -20,7 +20,7 @@ use symbolon_protocol::table::read;
 
 use super::admission::{Admission, CATCH_UP_TIMEOUT, Freshness};
 use super::refusals::RefusalMessages;
-use crate::core::consensus::barrier::Ordered;
+use crate::core::consensus::barrier::CommitReply;
 use crate::core::consensus::raft_state::RequestName;
 use crate::core::consensus::records::Records;
 use crate::core::consensus::{Barriers, Consensus, Members, Peers, Reconfiguration, Replica};
@@ -36,7 +36,7 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(4);
 const DKG_TIMEOUT: Duration = Duration::from_secs(50);
 
 /// Proposes requests, and waits until their effects are complete.
-pub(crate) struct Orders<P: Platform> {
+pub(crate) struct Committer<P: Platform> {
     cx: Arc<NodeContext<P>>,
     members: Arc<Members<P>>,
     peers: Arc<Peers<P>>,
@@ -48,7 +48,7 @@ pub(crate) struct Orders<P: Platform> {
     messages: Mutex<RefusalMessages>,
 }
 
-impl<P: Platform> Orders<P> {
+impl<P: Platform> Committer<P> {
     pub(super) fn new(consensus: &Consensus<P>, holder: &Holder<P>, admission: &Arc<Admission<P>>) -> Self {
         Self {
             cx: Arc::clone(&consensus.cx),
@@ -66,7 +66,7 @@ impl<P: Platform> Orders<P> {
     /// Commits a request. For a new key version, also waits until it is certified or has failed.
     ///
     /// An error carries a [`Certainty`] unless this attempt provably changed nothing.
-    pub(crate) async fn submit(&self, request: SignedRequest) -> Result<Ordered, Refusal> {
+    pub(crate) async fn submit(&self, request: SignedRequest) -> Result<CommitReply, Refusal> {
         let verified = request.verify_command(&self.cx.cluster)?;
         // What admission checks may have changed since the first attempt, even through the request itself.
         let outcome = match self.admission.recorded_outcome(&verified)? {
@@ -137,7 +137,7 @@ impl<P: Platform> Orders<P> {
         request: &SignedRequest,
         body: &RequestBody<Command>,
         outcome: Outcome,
-    ) -> Result<Ordered, Refusal> {
+    ) -> Result<CommitReply, Refusal> {
         let action = &body.action;
         let key = match &outcome {
             // An approver did not request the key, and does not wait for it. An importer has yet to deal its shares.
@@ -151,16 +151,16 @@ impl<P: Platform> Orders<P> {
         self.reconfiguration.await_proof(&outcome).await?;
         let entry = self.placed(request, &outcome)?;
         let index = entry.map(|entry| entry.index).or(self.replica.applied_index()).unwrap_or(0);
-        let ordered = Ordered { index, outcome, key, barrier: None };
+        let committed = CommitReply { index, outcome, key, barrier: None };
         let report = match entry {
-            Some(entry) => self.barriers.confirm(action, entry, &ordered).await.or_stop(&self.cx)?,
+            Some(entry) => self.barriers.confirm(action, entry, &committed).await.or_stop(&self.cx)?,
             None => Report::unenforced(index),
         };
-        if ordered.outcome.needs_barrier(action) {
+        if committed.outcome.needs_barrier(action) {
             let enforced = report.enforced.name();
             tracing::info!(request = %body.request_id, index = report.index, enforced, "permission withdrawn");
         }
-        Ok(Ordered { barrier: Some(report), ..ordered })
+        Ok(CommitReply { barrier: Some(report), ..committed })
     }
 
     /// Keeps the message of a refusal that was just applied, for its client.

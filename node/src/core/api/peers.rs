@@ -176,7 +176,7 @@ impl<P: Platform> PeerRouter<P> {
             }
             PeerCall::Tick => {
                 charge(limits::PEER_CALLS)?;
-                Box::pin(self.evaluations.ticker.order()).await.map(|()| encode(&WorkAnswer::Taken))
+                Box::pin(self.evaluations.ticker.propose()).await.map(|()| encode(&WorkAnswer::Taken))
             }
             _ => Err(Refusal::new(ErrorCode::Unsupported, "this node does not answer such a call")),
         }
@@ -227,7 +227,7 @@ impl<P: Platform> PeerRouter<P> {
                 Err(Refusal::new(ErrorCode::Quarantined, "this node takes no part in the cluster"))
             }
             WorkCall::Position(question) => Ok(WorkAnswer::Position(self.lease.answer_position(from, question).await?)),
-            WorkCall::Withdrawn(request) => self.lease.withhold(&request).map(|_| WorkAnswer::Taken),
+            WorkCall::Withdrawn(request) => self.lease.suspend(&request).map(|_| WorkAnswer::Taken),
             WorkCall::Cosign(note) => Ok(WorkAnswer::Cosigned(self.notary.cosign(&note).await?.to_string())),
             WorkCall::Records(begin, end) => Ok(WorkAnswer::Records(self.maintenance.records_for(begin, end)?)),
         }

@@ -39,7 +39,7 @@ use crate::core::health::{Doctor, EventFeed, Health, StatusReporter};
 use crate::core::holder::Holder;
 use crate::core::holder::evaluation::Evaluations;
 use crate::core::holder::recorder::UsageRecorder;
-use crate::core::types::{Platform, Surroundings as _};
+use crate::core::types::{Environment as _, Platform};
 use crate::store::Store as _;
 
 /// The applied index, a page of share operations, and the id to continue after.
@@ -303,7 +303,7 @@ impl<P: Platform> Reads<P> {
         };
         let core = certificate.map(|certificate| certificate.core).filter(|core| core.holders.contains(&self.cx.me));
         let core = core.ok_or_else(|| Refusal::new(ErrorCode::NotFound, "it holds no share of that version"))?;
-        let quote = self.cx.surroundings.quote(qualifying_data(&core, &self.cx.identity.public(), challenge)).await?;
+        let quote = self.cx.env.quote(qualifying_data(&core, &self.cx.identity.public(), challenge)).await?;
         Ok(encode(&HolderQuote::new(quote, &core, &self.cx.identity)))
     }
 

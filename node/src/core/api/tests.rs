@@ -35,7 +35,7 @@ fn request(voter: &Voter, client: u16, id: u8, to: u32) -> SignedRequest {
 }
 
 async fn local_outcome(voter: &Voter, request: &SignedRequest, reported: Outcome) -> Result<Outcome, Refusal> {
-    voter.0.api.orders.local_outcome(request, &request.verify_command(&voter.cluster()).unwrap(), reported).await
+    voter.0.api.committer.local_outcome(request, &request.verify_command(&voter.cluster()).unwrap(), reported).await
 }
 
 fn put(voter: &Voter, key: Vec<u8>, value: &impl Wire) {

@@ -28,7 +28,7 @@ use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::holder::Holder;
 use crate::core::holder::recorder::UsageRecorder;
 use crate::core::holder::shares::ShareStore;
-use crate::core::types::{Platform, Surroundings as _};
+use crate::core::types::{Environment as _, Platform};
 use crate::store::Store as _;
 
 /// The most records scanned for one page.
@@ -271,12 +271,12 @@ impl<P: Platform> AuditQueries<P> {
     /// Examines one part of the store. The first is a scrub of the disk: the others may be read from a cache, and reading a
     /// damaged block would stop the node.
     async fn examine(self: &Arc<Self>, after: Bytes) -> Result<Examined, Refusal> {
-        let surroundings = &self.cx.surroundings;
+        let env = &self.cx.env;
         let number = match awaited_scrub(&after) {
-            Some(number) if number <= surroundings.disk_health().requested => number,
+            Some(number) if number <= env.disk_health().requested => number,
             None if !after.0.is_empty() => return self.examine_records(after).await,
             // After a restart, scrubs are numbered anew.
-            _ => surroundings.request_scrub(),
+            _ => env.request_scrub(),
         };
         let Some(health) = self.cx.await_scrub(number).await else {
             return Ok(Examined { next: Some(scrub_cursor(number)), ..Examined::default() });

@@ -27,7 +27,7 @@ use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::holder::Holder;
 use crate::core::holder::recorder::UsageRecorder;
 use crate::core::holder::shares::ShareStore;
-use crate::core::types::{Platform, Surroundings as _};
+use crate::core::types::{Environment as _, Platform};
 use crate::store::{AnyTables, Store as _};
 
 /// How long a node waits for an entry that another has applied.
@@ -160,7 +160,7 @@ impl<P: Platform> Escrow<P> {
         let with_share = |core: CertificateCore| Some((self.shares.read(&core).ok()?, core));
         let shares: Vec<_> = sharings.into_iter().map(|core| core.and_then(with_share)).collect();
         let me = self.cx.me;
-        let mut rng = self.cx.surroundings.rng();
+        let mut rng = self.cx.env.rng();
         let deal = move |held: Option<(ShareSecret, CertificateCore)>| {
             held.and_then(|(share, core)| Dealing::new(&core, (me, &share), (&recipients, threshold), &mut rng))
         };

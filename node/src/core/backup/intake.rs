@@ -27,7 +27,7 @@ use crate::core::consensus::snapshot::SnapshotStore;
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::holder::Holder;
 use crate::core::holder::shares::ShareStore;
-use crate::core::types::{Platform, Surroundings as _};
+use crate::core::types::{Environment as _, Platform};
 use crate::store::{Batch, Column, Store as _};
 
 pub(crate) struct Intake<P: Platform> {
@@ -65,7 +65,7 @@ impl<P: Platform> Intake<P> {
         }
         if self.shares.open(slot_of(id), id)?.is_none() {
             let mut seed = Zeroizing::new([0; 32]);
-            self.cx.surroundings.rng().fill_bytes(seed.as_mut_slice());
+            self.cx.env.rng().fill_bytes(seed.as_mut_slice());
             // The mark is synced together with the record, or before it.
             self.cx.store.put(Column::Private, &private::restoring(), &true).or_stop(&self.cx)?;
             self.shares.write(slot_of(id), *id, &ShareSecret::new(&seed)).await?;
@@ -133,7 +133,7 @@ impl<P: Platform> Intake<P> {
             Some(_) => self.shares.read(&core)?,
         };
         let cx = Arc::clone(&self.cx);
-        let mut rng = self.cx.surroundings.rng();
+        let mut rng = self.cx.env.rng();
         let vote = move || Ok(ready_vote(&core, (cx.me, &cx.identity), &stored, &mut rng));
         Ok((in_background(&self.cx, vote).await?, Vec::new()))
     }

@@ -48,7 +48,7 @@ struct Scope {
 
 /// The reply to a committed request.
 #[derive(Debug)]
-pub struct Ordered {
+pub struct CommitReply {
     /// The index of its entry.
     pub index: u64,
     /// The outcome of applying it.
@@ -88,7 +88,7 @@ impl<P: Platform> Barriers<P> {
     /// Suspends the permission that a request withdraws, here and on all peers, before the request is committed.
     pub(crate) fn announce(self: &Arc<Self>, request: &SignedRequest) {
         // An invalid request is refused when it is proposed.
-        if !matches!(self.lease.withhold(request), Ok(true)) {
+        if !matches!(self.lease.suspend(request), Ok(true)) {
             return;
         }
         for node in self.members.others() {
@@ -106,17 +106,17 @@ impl<P: Platform> Barriers<P> {
         self: &Arc<Self>,
         command: &Command,
         entry: Placed,
-        ordered: &Ordered,
+        committed: &CommitReply,
     ) -> Result<Report, StoreFault> {
         let proposed = self.proposed(command)?;
-        let scope = match Confirmation::of(command, proposed.as_ref(), &ordered.outcome) {
+        let scope = match Confirmation::of(command, proposed.as_ref(), &committed.outcome) {
             Confirmation::Majority => return self.prove(entry).await,
             Confirmation::Voters => Some(Scope { entry, began: None, holders: Holders::new() }),
             Confirmation::Holders if matches!(command.as_action(), Some(Action::RotateKey { .. })) => {
-                self.scope_of_rotation(entry, ordered)?
+                self.scope_of_rotation(entry, committed)?
             }
             Confirmation::Holders => {
-                let holders = self.holders(proposed.as_ref().unwrap_or(command), &ordered.outcome).await?;
+                let holders = self.holders(proposed.as_ref().unwrap_or(command), &committed.outcome).await?;
                 holders.map(|holders| Scope { entry, began: None, holders })
             }
         };
@@ -209,8 +209,8 @@ impl<P: Platform> Barriers<P> {
     }
 
     /// Earlier versions stop signing at the entry that activates the new one.
-    fn scope_of_rotation(&self, began: Placed, ordered: &Ordered) -> Result<Option<Scope>, StoreFault> {
-        let (Some(key), Outcome::Generating { version, .. }) = (&ordered.key, &ordered.outcome) else {
+    fn scope_of_rotation(&self, began: Placed, committed: &CommitReply) -> Result<Option<Scope>, StoreFault> {
+        let (Some(key), Outcome::Generating { version, .. }) = (&committed.key, &committed.outcome) else {
             return Ok(None);
         };
         let certificate = key.version(*version).and_then(|made| made.certificate.as_ref());

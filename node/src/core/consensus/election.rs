@@ -15,7 +15,7 @@ use symbolon_protocol::limits;
 use super::validation::max_term;
 use crate::core::clock::Clock;
 use crate::core::lock;
-use crate::core::types::Surroundings;
+use crate::core::types::Environment;
 
 /// Voters with their public keys.
 pub(super) type Voters = BTreeMap<NodeId, PublicKey>;
@@ -68,7 +68,7 @@ impl Elections {
         me: NodeId,
         cluster: ClusterId,
         electorates: Vec<Voters>,
-        clock: &Arc<Clock<impl Surroundings>>,
+        clock: &Arc<Clock<impl Environment>>,
     ) -> Self {
         let boot = Arc::clone(clock);
         let wall = Arc::clone(clock);

@@ -215,7 +215,7 @@ impl<P: Platform> RaftInbound<P> {
         let node = vote.leader_id.voted_for;
         // A deposed leader's message says nothing about the current one.
         let leads = vote.committed && self.replica.metrics(|m| *vote >= m.vote);
-        if stalls.is_shunned(node, now) || (leads && !stalls.follows(vote, now, has_started)) {
+        if stalls.is_excluded(node, now) || (leads && !stalls.follows(vote, now, has_started)) {
             let message = format!("node {node} led for long and nothing came of it: it is not followed for a while");
             return Err(Refusal::new(ErrorCode::WrongState, message));
         }

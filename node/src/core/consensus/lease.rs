@@ -259,7 +259,7 @@ impl<P: Platform> LeaseKeeper<P> {
 
     /// Verifies an uncommitted withdrawal and suspends the permission until the request is applied locally or expires.
     /// False if it withdraws nothing that is in use.
-    pub(crate) fn withhold(&self, request: &SignedRequest) -> Result<bool, Refusal> {
+    pub(crate) fn suspend(&self, request: &SignedRequest) -> Result<bool, Refusal> {
         let tables = self.cx.tables();
         let now_ms = self.cx.now_ms();
         let checked = Subject::withdrawn_by(&tables, &self.cx.cluster, now_ms, request).or_stop(&self.cx)?;

@@ -82,26 +82,26 @@ impl<P: Platform> Positions<P> {
         let confirms =
             |signed: &SignedPosition| signed.position.applied >= index && !equivocators.contains(&signed.position.node);
         let is_majority = |latest: &Latest| has_majority(sets, |node| latest.get(node).is_some_and(confirms));
-        let patience = self.cx.round_trips.extend(RETRY_DELAY, 2);
+        let retry_delay = self.cx.round_trips.extend(RETRY_DELAY, 2);
         let collect = async {
             let mut latest = self.latest.subscribe();
             while !is_majority(&latest.borrow()) {
-                self.poll_voters(index, sets, patience).await;
-                let _ = P::timeout(patience, async { latest.wait_for(is_majority).await.is_ok() }).await;
+                self.poll_voters(index, sets, retry_delay).await;
+                let _ = P::timeout(retry_delay, async { latest.wait_for(is_majority).await.is_ok() }).await;
             }
             self.latest.borrow().values().copied().filter(confirms).collect()
         };
         P::timeout(self.cx.round_trips.extend(Duration::from_millis(limits::BARRIER_MS), 2), collect).await.ok()
     }
 
-    /// Asks the voters for their positions, unless a poll that covers the index is younger than `patience`.
-    async fn poll_voters(self: &Arc<Self>, index: u64, sets: &[BTreeSet<NodeId>], patience: Duration) {
+    /// Asks the voters for their positions, unless a poll that covers the index is younger than `retry_delay`.
+    async fn poll_voters(self: &Arc<Self>, index: u64, sets: &[BTreeSet<NodeId>], retry_delay: Duration) {
         let index = loop {
             let pause_ms = {
                 let mut poll = lock(&self.poll);
                 let now_ms = self.cx.boot_ms();
                 let age_ms = now_ms.saturating_sub(poll.sent_ms);
-                if poll.index >= index && Duration::from_millis(age_ms) < patience {
+                if poll.index >= index && Duration::from_millis(age_ms) < retry_delay {
                     return;
                 }
                 if age_ms >= POLL_INTERVAL_MS {

@@ -51,9 +51,9 @@ pub enum Event {
         recorded: Option<RequestName>,
     },
     /// A snapshot is due, and Raft should be asked to build it.
-    CheckpointDue,
+    SnapshotDue,
     /// A snapshot was built, and its head should be signed.
-    CheckpointMade(Head),
+    SnapshotBuilt(Head),
     /// The tables were replaced by a snapshot.
     Installed {
         /// Its index.
@@ -159,7 +159,7 @@ impl<S: Store> StateMachine<S> {
             let view = self.store.view();
             let membership = self.membership.clone();
             *lock(&self.due) = Some(DueSnapshot { view, last_log_id: entry.log_id, membership, root: applied.root });
-            self.emit(Event::CheckpointDue);
+            self.emit(Event::SnapshotDue);
         }
         Ok(applied.outcome)
     }
@@ -404,7 +404,7 @@ impl<C: NodeTypes, S: Store> RaftSnapshotBuilder<C> for Builder<S> {
             if snapshots.current()?.is_none_or(|current| current.last_log_id.index < head.index) {
                 snapshots.set_current(&snapshot)?;
                 self.store.sync().await.map_err(io_fault)?;
-                let _ = self.events.send(Event::CheckpointMade(head));
+                let _ = self.events.send(Event::SnapshotBuilt(head));
             }
         }
         // If none was due, the current snapshot is still the newest.

@@ -27,7 +27,7 @@ use super::replica::Replica;
 use super::{misbehaved, raft_id};
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::lock;
-use crate::core::types::{Platform, Surroundings as _};
+use crate::core::types::{Environment as _, Platform};
 use crate::store::Store;
 
 /// How long one reconfiguration step may take before it is reconsidered.
@@ -184,7 +184,7 @@ impl<P: Platform> Reconfiguration<P> {
         self.members.check_admission()?;
         let mut peers = next.peers();
         peers.remove(&self.cx.me);
-        self.cx.surroundings.override_addresses(&mut peers);
+        self.cx.env.override_addresses(&mut peers);
         self.peers.restrict_to(&peers);
         self.monitor.watch_only(peers.into_keys().collect());
         self.cx.wake.notify_one();

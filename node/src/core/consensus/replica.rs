@@ -78,7 +78,7 @@ pub(crate) struct Replica<P: Platform> {
     successor: OnceLock<NodeId>,
     read_rounds: Rounds,
     unknown_client_rounds: Rounds,
-    unknown_client_places: Semaphore,
+    unknown_client_permits: Semaphore,
     /// When the last catch-up for unknown clients began, in Unix milliseconds.
     unknown_client_round_ms: AtomicU64,
 }
@@ -103,7 +103,7 @@ impl<P: Platform> Replica<P> {
             successor: OnceLock::new(),
             read_rounds: Rounds::default(),
             unknown_client_rounds: Rounds::default(),
-            unknown_client_places: Semaphore::new(UNKNOWN_CLIENTS_WAITING),
+            unknown_client_permits: Semaphore::new(UNKNOWN_CLIENTS_WAITING),
             unknown_client_round_ms: AtomicU64::default(),
         })
     }
@@ -342,7 +342,7 @@ impl<P: Platform> Replica<P> {
     /// Catches up for a client that may just have been registered, or have logged in. Anybody can ask for that, so
     /// those who wait share one catch-up, which begins after they have arrived and after a pause.
     pub(crate) async fn catch_up_for_unknown_client(&self, timeout: Duration) -> bool {
-        let Ok(_place) = self.unknown_client_places.try_acquire() else { return false };
+        let Ok(_permit) = self.unknown_client_permits.try_acquire() else { return false };
         let pause = async {
             let since_ms = self.cx.now_ms().abs_diff(self.unknown_client_round_ms.load(Ordering::Relaxed));
             if since_ms < UNKNOWN_CLIENT_INTERVAL_MS {

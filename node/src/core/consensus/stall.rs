@@ -18,8 +18,8 @@ const SILENCE_MS: u64 = 5_000;
 #[derive(Debug, Default)]
 pub(super) struct StallDetector {
     following: Option<Following>,
-    /// The stalled leader, and until when it is shunned.
-    shunned: Option<(u64, u64)>,
+    /// The stalled leader, and until when it is excluded.
+    excluded: Option<(u64, u64)>,
     /// The last observed state time, Unix milliseconds.
     state_ms: u64,
     /// For each candidate, the votes granted since state time last advanced, and the time of the last one.
@@ -61,7 +61,7 @@ impl StallDetector {
         if stalled && has_started() {
             let node = leader.leader_id.voted_for;
             tracing::warn!(node, "no longer following stalled leader");
-            self.shunned = Some((node, now.saturating_add(LEFT_LEADER_MS)));
+            self.excluded = Some((node, now.saturating_add(LEFT_LEADER_MS)));
             return false;
         }
         self.following =
@@ -78,8 +78,8 @@ impl StallDetector {
         self.following.as_mut().filter(is_in_time).map(|following| following.is_leaving = true).is_some()
     }
 
-    pub(super) fn is_shunned(&self, node: u64, now: u64) -> bool {
-        self.shunned.is_some_and(|(shunned, until)| shunned == node && now < until)
+    pub(super) fn is_excluded(&self, node: u64, now: u64) -> bool {
+        self.excluded.is_some_and(|(excluded, until)| excluded == node && now < until)
     }
 
     pub(super) fn voted(&mut self, node: u64, now: u64) {
@@ -102,8 +102,8 @@ mod tests {
         RaftVote::new_committed(term, node)
     }
 
-    /// When a leader that calls every second is shunned, if entries are applied at the given times.
-    fn shunned_at(detector: &mut StallDetector, leader: RaftVote, from: u64, applied: &[u64]) -> u64 {
+    /// When a leader that calls every second is excluded, if entries are applied at the given times.
+    fn excluded_at(detector: &mut StallDetector, leader: RaftVote, from: u64, applied: &[u64]) -> u64 {
         let mut now = from;
         while detector.follows(&leader, now, || true) {
             now += 1_000;
@@ -117,13 +117,13 @@ mod tests {
     #[test]
     fn a_stalled_leader_is_shunned_temporarily() {
         let mut detector = StallDetector::default();
-        let shunned = shunned_at(&mut detector, leader(1, 2), 500, &[]);
-        assert_eq!(shunned, 500 + IDLE_LEADER_MS);
-        let until = shunned + LEFT_LEADER_MS;
+        let excluded = excluded_at(&mut detector, leader(1, 2), 500, &[]);
+        assert_eq!(excluded, 500 + IDLE_LEADER_MS);
+        let until = excluded + LEFT_LEADER_MS;
         assert!(
-            detector.is_shunned(2, until - 1) && !detector.is_shunned(2, until) && !detector.is_shunned(3, shunned)
+            detector.is_excluded(2, until - 1) && !detector.is_excluded(2, until) && !detector.is_excluded(3, excluded)
         );
-        let again = shunned_at(&mut detector, leader(1, 2), until, &[]);
+        let again = excluded_at(&mut detector, leader(1, 2), until, &[]);
         assert_eq!(again, until + IDLE_LEADER_MS, "it gets the full timeout again");
     }
 
@@ -135,20 +135,20 @@ mod tests {
         assert!(!detector.accepts_transfer(&leader(1, 2), TICK_MS + SILENCE_MS));
         assert!(detector.accepts_transfer(&leader(1, 2), TICK_MS));
         assert!(detector.follows(&leader(1, 2), TICK_MS, || true));
-        assert_eq!(shunned_at(&mut detector, leader(2, 3), TICK_MS, &[]), IDLE_LEADER_MS);
+        assert_eq!(excluded_at(&mut detector, leader(2, 3), TICK_MS, &[]), IDLE_LEADER_MS);
     }
 
     #[test]
     fn applied_entries_restart_the_timeout() {
         let mut detector = StallDetector::default();
-        assert_eq!(shunned_at(&mut detector, leader(1, 2), 0, &[60_000, 120_000]), 120_000 + IDLE_LEADER_MS);
+        assert_eq!(excluded_at(&mut detector, leader(1, 2), 0, &[60_000, 120_000]), 120_000 + IDLE_LEADER_MS);
     }
 
     /// State time also lags on a node that is catching up or has a wrong clock, but there it advances at least in real
     /// time.
     #[test]
     fn backdated_entries_count_only_as_far_as_they_advance_state_time() {
-        let shunned_after = |step_ms: u64, behind_ms: u64| {
+        let excluded_after = |step_ms: u64, behind_ms: u64| {
             let mut detector = StallDetector::default();
             (0..1_000).find(|second| {
                 let now = second * 1_000;
@@ -156,8 +156,8 @@ mod tests {
                 !detector.follows(&leader(1, 2), now, || true)
             })
         };
-        assert_eq!([0, 1, 500].map(|step_ms| shunned_after(step_ms, 0)), [Some(75), Some(76), Some(150)]);
-        assert_eq!([1_000, 60_000].map(|step_ms| shunned_after(step_ms, 86_400_000)), [None, None]);
+        assert_eq!([0, 1, 500].map(|step_ms| excluded_after(step_ms, 0)), [Some(75), Some(76), Some(150)]);
+        assert_eq!([1_000, 60_000].map(|step_ms| excluded_after(step_ms, 86_400_000)), [None, None]);
     }
 
     #[test]
@@ -181,7 +181,7 @@ mod tests {
         assert!(detector.follows(&leader(1, 2), long, || true), "this machine slept");
         assert!(detector.follows(&leader(1, 2), long + SILENCE_MS - 1, || true));
         assert!(detector.follows(&leader(2, 2), long + SILENCE_MS, || true), "another term");
-        assert_eq!(shunned_at(&mut detector, leader(2, 2), long + SILENCE_MS, &[]), 2 * long + SILENCE_MS);
+        assert_eq!(excluded_at(&mut detector, leader(2, 2), long + SILENCE_MS, &[]), 2 * long + SILENCE_MS);
     }
 
     #[test]

@@ -20,19 +20,19 @@ pub(crate) struct Ticker<P: Platform> {
     cx: Arc<NodeContext<P>>,
     peers: Arc<Peers<P>>,
     replica: Arc<Replica<P>>,
-    ordering: tokio::sync::Mutex<()>,
+    proposing: tokio::sync::Mutex<()>,
 }
 
 impl<P: Platform> Ticker<P> {
     pub(crate) fn new(consensus: &Consensus<P>) -> Self {
         let Consensus { cx, peers, replica, .. } = consensus.clone();
-        Self { cx, peers, replica, ordering: tokio::sync::Mutex::default() }
+        Self { cx, peers, replica, proposing: tokio::sync::Mutex::default() }
     }
 
     /// Asks the leader for a tick, and catches up. The caller sees from state time whether it came.
     pub(crate) async fn request(&self) {
         match self.replica.leader() {
-            Some(leader) if leader == self.cx.me => drop(self.order().await),
+            Some(leader) if leader == self.cx.me => drop(self.propose().await),
             Some(leader) => drop(self.peers.call_encoded::<WorkAnswer>(leader, encode(&PeerCall::Tick), TIMEOUT).await),
             None => return,
         }
@@ -40,8 +40,8 @@ impl<P: Platform> Ticker<P> {
     }
 
     /// Orders a tick as the leader, unless one is under way or state time is recent.
-    pub(crate) async fn order(&self) -> Result<(), Refusal> {
-        let Ok(_ordering) = self.ordering.try_lock() else { return Ok(()) };
+    pub(crate) async fn propose(&self) -> Result<(), Refusal> {
+        let Ok(_proposing) = self.proposing.try_lock() else { return Ok(()) };
         let clocks = self.replica.clocks()?;
         if clocks.now_ms.saturating_sub(clocks.state_ms) >= INTERVAL_MS {
             self.replica.propose_as_leader(&Payload::Tick).await?;

@@ -23,7 +23,7 @@ use crate::core::consensus::Consensus;
 use crate::core::consensus::members::Members;
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::lock;
-use crate::core::types::{Platform, Surroundings};
+use crate::core::types::{Environment, Platform};
 
 /// Inputs that may wait for an attempt's task. More are dropped, as by a network: peers resend, and the task polls the log.
 const INBOX: usize = 256;
@@ -65,9 +65,9 @@ const fn source(input: &Input) -> Option<NodeId> {
 
 impl Task {
     fn push(&mut self, input: Input) {
-        let Ok(place) = self.inbox.try_reserve() else { return };
+        let Ok(permit) = self.inbox.try_reserve() else { return };
         if self.sources.as_mut().is_none_or(|sources| sources.insert(source(&input))) {
-            place.send(input);
+            permit.send(input);
         }
     }
 }
@@ -226,12 +226,12 @@ impl<P: Platform> Attempts<P> {
             let step;
             if attempt.ceremony().key.suite() == KeySuite::Rsa {
                 let now_ms = now_ms();
-                let mut rng = self.cx.surroundings.rng();
+                let mut rng = self.cx.env.rng();
                 let handle = move |host: &DealingHost<P>| (attempt.handle(input, host, now_ms, &mut rng), attempt);
                 (step, attempt) = self.host.on_worker(handle).await?;
             } else {
                 let is_expensive = attempt.is_expensive(&input);
-                let handle = || attempt.handle(input, &*self.host, now_ms(), &mut self.cx.surroundings.rng());
+                let handle = || attempt.handle(input, &*self.host, now_ms(), &mut self.cx.env.rng());
                 step = if is_expensive { self.host.in_turn(handle).await } else { handle() };
             }
             next = self.host.perform(step.or_stop(&self.cx)?).await?.staged.map(Input::Staged);

@@ -21,7 +21,7 @@ use crate::core::consensus::{Consensus, Replica};
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::holder::shares::ShareStore;
 use crate::core::holder::{CATCH_UP, Holder};
-use crate::core::types::{Platform, Surroundings as _};
+use crate::core::types::{Environment as _, Platform};
 
 const VOTE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -42,7 +42,7 @@ impl<P: Platform> Imports<P> {
 
     pub(crate) async fn offer(&self, asked: Asked) -> Result<Offer, Refusal> {
         let mut keys = self.keys.lock().await;
-        keys.offer(&*self.host, asked, &mut self.cx.surroundings.rng()).or_stop(&self.cx)?
+        keys.offer(&*self.host, asked, &mut self.cx.env.rng()).or_stop(&self.cx)?
     }
 
     /// Verifies and stores a share, and returns once the log has this node's vote for it.
@@ -60,7 +60,7 @@ impl<P: Platform> Imports<P> {
             self.shares.stage(&received.core, share).await?;
         }
         let core = received.core.clone();
-        let mut rng = self.cx.surroundings.rng();
+        let mut rng = self.cx.env.rng();
         let step = self.host.on_worker(move |host| received.vote(host, &mut rng)).await?.or_stop(&self.cx)??;
         let vote = self.host.perform(step).await?.proposal;
         drop(keys);

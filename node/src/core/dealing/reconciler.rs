@@ -110,9 +110,9 @@ impl<P: Platform> Reconciler<P> {
     }
 
     /// Proposes the witnesses that this node owes; concurrently, so that they share their syncs.
-    pub(crate) async fn pay_witnesses(&self) -> Result<(), Refusal> {
+    pub(crate) async fn propose_witnesses(&self) -> Result<(), Refusal> {
         let owed: Vec<_> = lock(&self.owed).iter().copied().take(BATCH).collect();
-        let payments = owed.into_iter().map(|(key, version)| async move {
+        let proposals = owed.into_iter().map(|(key, version)| async move {
             // First, because the next epoch may be activated, and owe a witness again, while this one is under way.
             lock(&self.owed).remove(&(key, version));
             let step = self.host.in_turn(|| reconcile::witness(&*self.host, key, version)).await.or_stop(&self.cx)?;
@@ -121,7 +121,7 @@ impl<P: Platform> Reconciler<P> {
             }
             Ok(())
         });
-        try_join_all(payments).await.map(drop)
+        try_join_all(proposals).await.map(drop)
     }
 
     /// Erases the shares that are due, and says so in the log; concurrently too.

@@ -84,8 +84,8 @@ impl<P: Platform> Scheduler<P> {
     /// Starts what is due by schedule: the leader at once, the others when it does not.
     pub(crate) async fn start_due(&self) -> Result<(), Refusal> {
         let tables = self.cx.tables();
-        let patience = if self.replica.is_leader() { 0 } else { LEADER_FIRST_MS };
-        let now = self.cx.now_ms().saturating_sub(patience);
+        let delay_ms = if self.replica.is_leader() { 0 } else { LEADER_FIRST_MS };
+        let now = self.cx.now_ms().saturating_sub(delay_ms);
         let refreshes = self.paced_refreshes(now)?;
         let refreshes = refreshes.into_iter().map(|(key, version)| ("refresh", key, Payload::Refresh { key, version }));
         let rotations = due_rotations(&tables, now).or_stop(&self.cx)?;

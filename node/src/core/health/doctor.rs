@@ -22,7 +22,7 @@ use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::disk::Scrub;
 use crate::core::holder::Holder;
 use crate::core::holder::shares::ShareStore;
-use crate::core::types::{Platform, REST, Surroundings};
+use crate::core::types::{Environment, Platform, REST};
 use crate::store::{Batch, Column, Store};
 
 const READY: &str = "ready";
@@ -54,7 +54,7 @@ impl<P: Platform> Doctor<P> {
         let mut probes = vec![disk_sync(self.sync_latency().await?), self.own_shares().await?];
         self.scrub_if_cheap().await;
         probes.push(super::refresh::check(self.inventory.keys().await?.in_use(self.cx.now_ms())));
-        probes.extend(self.cx.surroundings.examine(self.members.current().members.get(&self.cx.me)).await);
+        probes.extend(self.cx.env.examine(self.members.current().members.get(&self.cx.me)).await);
         let mut checks = checks(&self.vitals.read().await?, probes);
         checks.truncate(limits::DOCTOR_CHECKS);
         Ok(DoctorView { node: self.cx.me, checks, spent: self.spent() })
@@ -65,15 +65,15 @@ impl<P: Platform> Doctor<P> {
         let is_due = |last: Scrub| {
             last.took < QUICK_SCRUB || Duration::from_millis(self.cx.now_ms().abs_diff(last.finished_ms)) >= last.rest()
         };
-        if self.cx.surroundings.disk_health().last.is_none_or(is_due) {
-            self.cx.await_scrub(self.cx.surroundings.request_scrub()).await;
+        if self.cx.env.disk_health().last.is_none_or(is_due) {
+            self.cx.await_scrub(self.cx.env.request_scrub()).await;
         }
     }
 
     /// CPU time.
     fn spent(&self) -> Spent {
-        let storage = self.cx.surroundings.storage_time();
-        let all = self.cx.surroundings.process_time();
+        let storage = self.cx.env.storage_time();
+        let all = self.cx.env.process_time();
         let records = storage + Duration::from_nanos(self.cx.counters.usage_ns.load(Ordering::Relaxed));
         let us = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         Spent { all_us: us(all), records_us: us(records) }

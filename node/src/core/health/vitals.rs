@@ -33,7 +33,7 @@ use crate::core::holder::blames::Blames;
 use crate::core::holder::multiparty::{EcdsaHealth, MultipartyCoordinator, MultipartySigner};
 use crate::core::holder::shares::ShareStore;
 use crate::core::lock;
-use crate::core::types::{Platform, Surroundings as _};
+use crate::core::types::{Environment as _, Platform};
 
 const MAX_OPERATIONS: usize = 1_000;
 /// How long a node counts as overloaded after it has rejected a request.
@@ -263,14 +263,14 @@ impl<P: Platform> VitalsReader<P> {
                 peers: self.other_members(&lease)?,
                 departed: self.departed()?,
                 capacity: self.capacities.own(),
-                open_files: self.cx.surroundings.open_files(),
+                open_files: self.cx.env.open_files(),
                 is_overloaded: self.is_overloaded(),
                 operations: running_operations(&tables, MAX_OPERATIONS)?.len(),
                 secrets_bytes: secrets::store::size(&tables)?,
                 roles_without_broker: access.roles_without_broker,
                 missing_mount_keys: access.missing_authorities(&tables)?,
                 is_restore_incomplete: is_restore_incomplete(&tables)?,
-                disk: self.cx.surroundings.disk_health(),
+                disk: self.cx.env.disk_health(),
                 lease: Freshness { age_ms, staleness_ms, not_fresh },
                 unreadable: BTreeSet::new(),
                 ecdsa: EcdsaHealth { worn: BTreeSet::new(), ..self.multiparty.health() },

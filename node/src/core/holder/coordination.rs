@@ -107,9 +107,9 @@ impl<P: Platform> Coordination<P> {
     ) -> Result<Arc<Standing>, Refusal> {
         let Signer { gate, host, .. } = &*self.signer;
         let decide = || {
-            let standing = gate.standing(host, request)?;
-            standing.allows_messages(gate.clocks(host)?, request, messages)?;
-            Ok(standing)
+            let auth_context = gate.standing(host, request)?;
+            auth_context.allows_messages(gate.clocks(host)?, request, messages)?;
+            Ok(auth_context)
         };
         self.authorise(request, decide).await
     }
@@ -118,15 +118,15 @@ impl<P: Platform> Coordination<P> {
     pub(super) async fn assign_serials(
         &self,
         request: &VerifiedRequest,
-        standing: &Standing,
+        auth_context: &Standing,
         claim: &mut Claim,
     ) -> Result<(), Refusal> {
-        let wanted = (standing.payer().unwrap_or(request.body().client), request.body().messages.len());
-        self.serials.assign(claim, (standing.core(), standing.limits()), wanted).await
+        let wanted = (auth_context.payer().unwrap_or(request.body().client), request.body().messages.len());
+        self.serials.assign(claim, (auth_context.core(), auth_context.limits()), wanted).await
     }
 
     /// The reply to a request that is refused before any holder sees it. Nobody else would record that.
-    pub(super) fn turn_down(
+    pub(super) fn refuse_early(
         &self,
         caller: &Caller<impl UseRequest>,
         request: &SignedRequest,
@@ -172,14 +172,14 @@ impl<P: Platform> Coordination<P> {
 
     /// The other reachable holders, rotated at random to spread the load. A busy node rotates by time instead, so that its calls
     /// share packets; as each node counts from its own position, they pick different holders. Those far behind come last.
-    pub(super) fn other_holders(&self, core: &CertificateCore, chance: u8) -> Vec<NodeId> {
+    pub(super) fn other_holders(&self, core: &CertificateCore, random_byte: u8) -> Vec<NodeId> {
         let (before, after) =
             core.holders.split_at(core.holders.iter().position(|node| *node == self.cx.me).unwrap_or(0));
         let others =
             after.iter().chain(before).copied().filter(|node| *node != self.cx.me && self.peers.is_reachable(*node));
         let mut others: Vec<NodeId> = others.collect();
         let [moment, ..] = (self.cx.now_ms() / AFFINITY_MS).to_le_bytes();
-        let place = usize::from(if self.usage.is_busy() { moment } else { chance }) % others.len().max(1);
+        let place = usize::from(if self.usage.is_busy() { moment } else { random_byte }) % others.len().max(1);
         others.rotate_left(place);
         others.sort_by_key(|node| self.peers.applied_by(*node).is_some_and(|at| self.replica.is_far_behind(at)));
         others

@@ -28,7 +28,7 @@ use super::signer::Signer;
 use crate::core::consensus::Consensus;
 use crate::core::consensus::peers::Peers;
 use crate::core::context::NodeContext;
-use crate::core::types::{Platform, Surroundings};
+use crate::core::types::{Environment, Platform};
 
 /// The result of a signing request.
 #[derive(Debug)]
@@ -123,9 +123,9 @@ impl<P: Platform> SigningCoordinator<P> {
         let mut retries = 0;
         loop {
             let admitted = self.admit_job(&mut job).await;
-            let standing = admitted.map_err(|refusal| self.shared.turn_down(&job.caller, &job.request, refusal))?;
-            let key = self.signer.frost.key(&self.signer.host, standing.core())?;
-            match self.run(&mut job, &key, &standing).await {
+            let auth_context = admitted.map_err(|refusal| self.shared.refuse_early(&job.caller, &job.request, refusal))?;
+            let key = self.signer.frost.key(&self.signer.host, auth_context.core())?;
+            match self.run(&mut job, &key, &auth_context).await {
                 Ok(signed) => {
                     let Signed { holders, attempts, .. } = &signed;
                     tracing::debug!(request = %job.caller.request.body().request_id, key = %key.core().name, ?holders, attempts, "signed");
@@ -143,24 +143,24 @@ impl<P: Platform> SigningCoordinator<P> {
 
     /// Authorises a request and assigns its serials.
     async fn admit_job(&self, job: &mut Job) -> Result<Arc<Standing>, Refusal> {
-        let standing = self.shared.authorise_signing(&job.caller.request, &job.messages).await?;
-        self.shared.assign_serials(&job.caller.request, &standing, &mut job.claim).await?;
-        Ok(standing)
+        let auth_context = self.shared.authorise_signing(&job.caller.request, &job.messages).await?;
+        self.shared.assign_serials(&job.caller.request, &auth_context, &mut job.claim).await?;
+        Ok(auth_context)
     }
 
     /// Plans the sessions. This node is preferred if it holds a share.
-    fn plan(&self, job: &Job, key: &LoadedKey, standing: &Standing) -> Plan {
+    fn plan(&self, job: &Job, key: &LoadedKey, auth_context: &Standing) -> Plan {
         let core = key.core();
         let mut random = vec![[0; 16]; sessions_allowed(core) + 1];
-        self.cx.surroundings.rng().fill_bytes(random.as_flattened_mut());
+        self.cx.env.rng().fill_bytes(random.as_flattened_mut());
         let others = self.shared.other_holders(core, random.first().map_or(0, |[first, ..]| *first));
         let sessions = match &job.left {
             Some((shares, left)) if *shares == (core.version, core.epoch) => left.clone(),
             _ => random.into_iter().map(|random| job.claim.session(random)).collect(),
         };
         // A retry takes two rounds.
-        let ahead = !standing.two_rounds() && job.left.is_none() && job.excluded.is_empty();
-        let since_ms = key.nonces_since_ms(standing.committed_ms());
+        let ahead = !auth_context.two_rounds() && job.left.is_none() && job.excluded.is_empty();
+        let since_ms = key.nonces_since_ms(auth_context.committed_ms());
         let demand = Demand { pairs: job.messages.len(), since_ms, now_ms: self.cx.now_ms() };
         let drawn = if ahead { self.pool.draw(key, &others, demand) } else { None };
         let own = core.holders.contains(&self.cx.me).then_some(self.cx.me);
@@ -179,8 +179,8 @@ impl<P: Platform> SigningCoordinator<P> {
     }
 
     /// Drives the state machine for one epoch. Calls still open at the end are dropped, and their nonces expire.
-    async fn run(self: &Arc<Self>, job: &mut Job, key: &LoadedKey, standing: &Standing) -> Result<Signed, Refusal> {
-        let (mut coordinator, mut effects) = Coordinator::new(self.plan(job, key, standing));
+    async fn run(self: &Arc<Self>, job: &mut Job, key: &LoadedKey, auth_context: &Standing) -> Result<Signed, Refusal> {
+        let (mut coordinator, mut effects) = Coordinator::new(self.plan(job, key, auth_context));
         let mut inputs = Inputs::new();
         loop {
             for effect in effects {
@@ -191,11 +191,11 @@ impl<P: Platform> SigningCoordinator<P> {
                     Effect::Finish(node, signers) => {
                         inputs.push(Box::pin(Arc::clone(self).finish(node, signers, job.caller.clone())));
                     }
-                    Effect::Wait(patience) => {
+                    Effect::Wait(timeout) => {
                         let time = self.shared.hedge_delay();
                         inputs.push(Box::pin(async move {
                             P::sleep(time).await;
-                            Input::Patience(patience)
+                            Input::Patience(timeout)
                         }));
                     }
                     Effect::Misbehaved { node, refusal, blame } => {

@@ -28,7 +28,7 @@ use super::serials::Claim;
 use super::signer::Signer;
 use crate::core::consensus::{Consensus, Peers, Replica, Ticker};
 use crate::core::context::{NodeContext, OrStop as _};
-use crate::core::types::{Platform, Surroundings};
+use crate::core::types::{Environment, Platform};
 
 /// The result of a request to evaluate.
 #[derive(Debug)]
@@ -98,9 +98,9 @@ impl<P: Platform> Evaluations<P> {
 
     fn decide(&self, request: &Request) -> Result<Arc<Standing>, Refusal> {
         let Signer { gate, host, .. } = &*self.signer;
-        let standing = request.standing(gate, host)?;
-        standing.allows(gate.clocks(host)?, request)?;
-        Ok(standing)
+        let auth_context = request.standing(gate, host)?;
+        auth_context.allows(gate.clocks(host)?, request)?;
+        Ok(auth_context)
     }
 
     /// Answers a peer that coordinates.
@@ -117,9 +117,11 @@ impl<P: Platform> Evaluations<P> {
     /// likely behind.
     async fn is_behind(&self, coordinator: NodeId, request: &Request, call: &Call) -> bool {
         match self.decide(request) {
-            Ok(standing) if (standing.core().version, standing.core().epoch) >= (call.version, call.epoch) => {
-                let limits = standing.limits(request.operation());
-                self.signer.await_serials((standing.core(), limits), coordinator, call.session).await;
+            Ok(auth_context)
+                if (auth_context.core().version, auth_context.core().epoch) >= (call.version, call.epoch) =>
+            {
+                let limits = auth_context.limits(request.operation());
+                self.signer.await_serials((auth_context.core(), limits), coordinator, call.session).await;
                 false
             }
             _ => true,
@@ -175,7 +177,7 @@ impl<P: Platform> Evaluations<P> {
                 Ok(core) => core,
                 // The client is about to send the same request again, so this is no decision for the usage log.
                 Err(refusal) if needs_envelope(&refusal) => return Err(refusal),
-                Err(refusal) => return Err(self.shared.turn_down(&job.caller, &job.request, refusal)),
+                Err(refusal) => return Err(self.shared.refuse_early(&job.caller, &job.request, refusal)),
             };
             let refusal = match run(self.attempt(job, &core, &claim, self.random())).await {
                 Ok(result) => return Ok(result),
@@ -188,7 +190,7 @@ impl<P: Platform> Evaluations<P> {
 
     fn random(&self) -> [u8; 16] {
         let mut random = [0; 16];
-        self.cx.surroundings.rng().fill_bytes(&mut random);
+        self.cx.env.rng().fill_bytes(&mut random);
         random
     }
 
@@ -196,13 +198,13 @@ impl<P: Platform> Evaluations<P> {
         let version = core.version;
         let epoch = core.epoch;
         let session = claim.session(random);
-        let [chance, ..] = random;
+        let [random_byte, ..] = random;
         let own = core.holders.contains(&self.cx.me).then_some(self.cx.me);
         Attempt {
             caller: job.caller.clone(),
             call: Arc::new(Call { request: job.request.clone(), items: job.items.clone(), version, epoch, session }),
             core: Arc::clone(core),
-            preference: own.into_iter().chain(self.shared.other_holders(core, chance)).collect(),
+            preference: own.into_iter().chain(self.shared.other_holders(core, random_byte)).collect(),
             excluded: job.excluded.clone(),
             delivery: job.delivery,
         }
@@ -211,7 +213,7 @@ impl<P: Platform> Evaluations<P> {
     /// Authorises a request and assigns its serials.
     async fn admit(&self, job: &Job, claim: &mut Claim) -> Result<Arc<CertificateCore>, Refusal> {
         let request = &*job.caller.request;
-        let standing = match self.shared.authorise(request.verified(), || self.decide(request)).await {
+        let auth_context = match self.shared.authorise(request.verified(), || self.decide(request)).await {
             // In an idle cluster, state time would take up to a minute to reach a time lock.
             Err(refusal) if refusal.code == ErrorCode::NotFresh && refusal.details.contains_key(NOT_BEFORE) => {
                 self.ticker.request().await;
@@ -220,11 +222,14 @@ impl<P: Platform> Evaluations<P> {
             decided => decided?,
         };
         if job.delivery == Delivery::Single {
-            check_single(standing.core())?;
+            check_single(auth_context.core())?;
         }
-        let wanted = (standing.payer().unwrap_or(request.verified().body().client), request.items().len());
-        self.shared.serials.assign(claim, (standing.core(), standing.limits(request.operation())), wanted).await?;
-        Ok(Arc::clone(standing.core()))
+        let wanted = (auth_context.payer().unwrap_or(request.verified().body().client), request.items().len());
+        self.shared
+            .serials
+            .assign(claim, (auth_context.core(), auth_context.limits(request.operation())), wanted)
+            .await?;
+        Ok(Arc::clone(auth_context.core()))
     }
 
     /// Drives the collector. Calls that are still open at the end are dropped.

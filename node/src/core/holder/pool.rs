@@ -15,7 +15,7 @@ use super::signer::Signer;
 use crate::core::consensus::{Consensus, Members, Peers};
 use crate::core::context::NodeContext;
 use crate::core::lock;
-use crate::core::types::{Platform, REST, Surroundings as _};
+use crate::core::types::{Environment as _, Platform, REST};
 
 /// The interval at which expired nonces are wiped.
 const SWEEP: Duration = Duration::from_secs(5);
@@ -28,32 +28,32 @@ pub(crate) struct CommitmentPool<P: Platform> {
     members: Arc<Members<P>>,
     peers: Arc<Peers<P>>,
     signer: Arc<Signer<P>>,
-    stock: Mutex<Stock>,
+    commitments: Mutex<Stock>,
 }
 
 impl<P: Platform> CommitmentPool<P> {
     pub(super) fn new(consensus: &Consensus<P>, signer: Arc<Signer<P>>) -> Arc<Self> {
         let Consensus { cx, members, peers, .. } = consensus.clone();
-        Arc::new(Self { cx, members, peers, signer, stock: Mutex::default() })
+        Arc::new(Self { cx, members, peers, signer, commitments: Mutex::default() })
     }
 
     /// Takes commitments of t holders, including this node if it is one, and starts refills.
     pub(super) fn draw(self: &Arc<Self>, key: &LoadedKey, others: &[NodeId], demand: Demand) -> Option<Vec<Drawn>> {
         let needed = key.core().threshold.get() - usize::from(key.share.is_ok());
-        let from_stock = |holders: &[NodeId], needed| {
-            let (drawn, refills) = lock(&self.stock).draw(holders, needed, demand);
+        let from_pool = |holders: &[NodeId], needed| {
+            let (drawn, refills) = lock(&self.commitments).draw(holders, needed, demand);
             for (node, pairs) in refills {
                 P::spawn(Arc::clone(self).refill(node, pairs));
             }
             drawn
         };
-        let mut drawn = from_stock(others, needed)?;
+        let mut drawn = from_pool(others, needed)?;
         if key.share.is_ok() {
-            match from_stock(&[self.cx.me], 1) {
+            match from_pool(&[self.cx.me], 1) {
                 Some(own) => drawn.extend(own),
                 None => {
                     let frost = &self.signer.frost;
-                    let mut rng = self.cx.surroundings.rng();
+                    let mut rng = self.cx.env.rng();
                     drawn.push(frost.draw_own(&self.cx.identity, demand.pairs, demand.now_ms, &mut rng).ok()?);
                 }
             }
@@ -66,25 +66,25 @@ impl<P: Platform> CommitmentPool<P> {
         let got =
             if node == self.cx.me { self.signer.own_batch(pairs).await } else { self.fetch_batch(node, pairs).await };
         match got {
-            Some((lot, commitments)) => lock(&self.stock).put(&lot, commitments, self.cx.now_ms()),
-            None => lock(&self.stock).refused(node),
+            Some((batch, commitments)) => lock(&self.commitments).put(&batch, commitments, self.cx.now_ms()),
+            None => lock(&self.commitments).refused(node),
         }
     }
 
     async fn fetch_batch(&self, node: NodeId, pairs: usize) -> Option<(Lot, Vec<Commitment>)> {
-        let Ok(WorkAnswer::Lot(lot)) = self.peers.call(node, &Lot::call(pairs), REFILL).await else { return None };
-        let thrown_away = |refusal: Refusal| {
+        let Ok(WorkAnswer::Lot(batch)) = self.peers.call(node, &Lot::call(pairs), REFILL).await else { return None };
+        let discard = |refusal: Refusal| {
             tracing::error!(peer = %node, %refusal, "discarded nonce batch");
             self.cx.counters.blame.count(node);
         };
-        lot.check(node, self.cx.me, &self.cx.cluster, &self.members.key_of(node)?).map_err(thrown_away).ok()?;
-        let mut commitments = Vec::with_capacity(lot.pairs.len());
+        batch.check(node, self.cx.me, &self.cx.cluster, &self.members.key_of(node)?).map_err(discard).ok()?;
+        let mut commitments = Vec::with_capacity(batch.pairs.len());
         // Checking a pair takes a quarter of the time of making one.
-        for some in lot.pairs.chunks(self.signer.step(lot.pairs.len()).saturating_mul(4)) {
-            commitments.extend(lot.decode(some).map_err(thrown_away).ok()?);
+        for some in batch.pairs.chunks(self.signer.step(batch.pairs.len()).saturating_mul(4)) {
+            commitments.extend(batch.decode(some).map_err(discard).ok()?);
             P::sleep(REST).await;
         }
-        Some((lot, commitments))
+        Some((batch, commitments))
     }
 
     /// Wipes expired nonces and reply keys, and drops expired commitments.
@@ -93,12 +93,12 @@ impl<P: Platform> CommitmentPool<P> {
             P::sleep(SWEEP).await;
             self.signer.frost.expire(self.cx.now_ms());
             self.signer.reply_keys.expire(self.cx.boot_ms());
-            lock(&self.stock).expire(self.cx.now_ms());
+            lock(&self.commitments).expire(self.cx.now_ms());
         }
     }
 
     /// Drops a holder's commitments, whose nonces it no longer has.
     pub(super) fn forget(&self, holder: NodeId) {
-        lock(&self.stock).forget(holder);
+        lock(&self.commitments).forget(holder);
     }
 }

@@ -26,7 +26,7 @@ use crate::core::consensus::Consensus;
 use crate::core::consensus::members::Members;
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::lock;
-use crate::core::types::{DISK_RESERVE_BYTES, Platform, Surroundings};
+use crate::core::types::{DISK_RESERVE_BYTES, Environment, Platform};
 use crate::store::Store;
 
 /// With this many signatures in flight, each queues for longer than a group commit delays it.
@@ -94,7 +94,7 @@ impl<P: Platform> UsageRecorder<P> {
     pub(crate) fn capacity(&self) -> Capacity {
         let mut capacity = Capacity::default();
         (capacity.usage_log_bytes, capacity.usage_log_max_bytes) = self.log.fill();
-        capacity.disk_free_bytes = self.cx.surroundings.disk_free();
+        capacity.disk_free_bytes = self.cx.env.disk_free();
         capacity.clock_jump_ms = self.cx.clock.jump().map(|jump| jump.ahead_ms());
         capacity
     }
@@ -142,7 +142,7 @@ impl<P: Platform> UsageRecorder<P> {
     }
 
     fn record(&self, body: &RequestBody<impl AsCommand>, decision: &Decision<'_>) -> Result<(), Refusal> {
-        match (decision.refused, self.cx.surroundings.disk_free() >= DISK_RESERVE_BYTES) {
+        match (decision.refused, self.cx.env.disk_free() >= DISK_RESERVE_BYTES) {
             (None, true) => self.sampled(|| self.log.add(body, decision)),
             (Some(_), true) => self.log.append(body, decision).or_stop(&self.cx)?,
             (Some(_), false) => Ok(()),
@@ -162,9 +162,9 @@ impl<P: Platform> UsageRecorder<P> {
 
     /// Counts the CPU time spent on the usage log, `weight` times.
     fn timed<R>(&self, weight: u32, work: impl FnOnce() -> R) -> R {
-        let begun = self.cx.surroundings.thread_time();
+        let begun = self.cx.env.thread_time();
         let done = work();
-        let took = self.cx.surroundings.thread_time().saturating_sub(begun).saturating_mul(weight);
+        let took = self.cx.env.thread_time().saturating_sub(begun).saturating_mul(weight);
         self.cx.counters.usage_ns.fetch_add(u64::try_from(took.as_nanos()).unwrap_or(0), Ordering::Relaxed);
         done
     }

@@ -65,11 +65,11 @@ pub fn check_shares<S: Store>(
     vault: &(impl Vault + ?Sized),
 ) -> Result<(usize, Vec<UnreadableShare>), StoreFault> {
     let mut opened = 0;
-    let mut shut = Vec::new();
+    let mut unreadable = Vec::new();
     let mut after = Vec::new();
     loop {
         let page = store.scan(Column::Private, private::SHARES, &after, 256)?;
-        let Some((last, _)) = page.last() else { return Ok((opened, shut)) };
+        let Some((last, _)) = page.last() else { return Ok((opened, unreadable)) };
         after.clone_from(last);
         for (key, bytes) in page {
             let id = *tagged_hash(RECORD_ID, &key).as_bytes();
@@ -80,7 +80,7 @@ pub fn check_shares<S: Store>(
                 Ok(_) => opened += 1,
                 Err(why) => {
                     let ShareId { key, version, epoch } = ShareId::from_record_key(&key)?;
-                    shut.push(UnreadableShare { share: format!("key {key} version {version} epoch {epoch}"), why });
+                    unreadable.push(UnreadableShare { share: format!("key {key} version {version} epoch {epoch}"), why });
                 }
             }
         }
@@ -89,10 +89,10 @@ pub fn check_shares<S: Store>(
 
 /// Durably erases every key slot without a record. Such a slot is left by a crash between slot and record, or comes back with
 /// an old slot file. No share may be being staged, since its slot precedes its record.
-pub(crate) async fn erase_lone_slots<S: Store>(store: &S, vault: &dyn Vault) -> Result<(), String> {
-    let mut lone: BTreeSet<[u8; 32]> = vault.records().into_iter().collect();
+pub(crate) async fn erase_orphaned_slots<S: Store>(store: &S, vault: &dyn Vault) -> Result<(), String> {
+    let mut orphans: BTreeSet<[u8; 32]> = vault.records().into_iter().collect();
     if store.get(Column::Private, &private::paillier()).map_err(|e| e.to_string())?.is_some() {
-        lone.remove(&PAILLIER_SLOT);
+        orphans.remove(&PAILLIER_SLOT);
     }
     let mut after = Vec::new();
     loop {
@@ -100,14 +100,14 @@ pub(crate) async fn erase_lone_slots<S: Store>(store: &S, vault: &dyn Vault) -> 
         let Some((last, _)) = page.last() else { break };
         after.clone_from(last);
         for (key, _) in &page {
-            lone.remove(tagged_hash(RECORD_ID, key).as_bytes());
+            orphans.remove(tagged_hash(RECORD_ID, key).as_bytes());
         }
     }
-    if lone.is_empty() {
+    if orphans.is_empty() {
         return Ok(());
     }
-    tracing::warn!(slots = lone.len(), "erasing orphaned key slots");
-    for record in lone {
+    tracing::warn!(slots = orphans.len(), "erasing orphaned key slots");
+    for record in orphans {
         vault.erase(record)?;
     }
     vault.synced().await
@@ -317,9 +317,9 @@ mod tests {
         let vault = FileVault::new(SlotFile::create(&path, &seal, CLUSTER, NODE).unwrap()).unwrap();
         let store = MemoryStore::default();
         let recorded: BTreeSet<_> = (1..=SHARES).map(|epoch| stage(&vault, &store, epoch, true)).collect();
-        let lone = [SHARES + 1, SHARES + 2].map(|epoch| stage(&vault, &store, epoch, false));
+        let orphans = [SHARES + 1, SHARES + 2].map(|epoch| stage(&vault, &store, epoch, false));
         vault.synced().await.unwrap();
-        assert!(lone.iter().all(|id| vault.records().contains(id)), "the slots without a record are there");
+        assert!(orphans.iter().all(|id| vault.records().contains(id)), "the slots without a record are there");
 
         let _voter = voter_with(NODE, store, Box::new(vault)).await;
         // The file is locked, so read a copy.

@@ -24,7 +24,7 @@ use super::host::NodeHost;
 use crate::core::consensus::Consensus;
 use crate::core::consensus::replica::Replica;
 use crate::core::context::{NodeContext, OrStop as _};
-use crate::core::types::{Platform, REST, Surroundings};
+use crate::core::types::{Environment, Platform, REST};
 
 /// A nonce batch is made in at most this many steps.
 const STEPS: usize = 64;
@@ -124,8 +124,8 @@ impl<P: Platform> Signer<P> {
     pub(crate) async fn sign_round1(&self, coordinator: NodeId, round1: Arc<Round1>) -> Result<Commitments, Refusal> {
         let caller = Caller { coordinator, request: Arc::new(self.arrivals.verify_action(&round1.request).await?) };
         self.host.lease.await_fresh(&caller.request).await;
-        if let Ok(standing) = self.gate.standing(&self.host, &caller.request) {
-            self.await_serials((standing.core(), standing.limits()), coordinator, round1.session).await;
+        if let Ok(auth_context) = self.gate.standing(&self.host, &caller.request) {
+            self.await_serials((auth_context.core(), auth_context.limits()), coordinator, round1.session).await;
         }
         self.commit(&caller, &round1)
     }
@@ -137,7 +137,7 @@ impl<P: Platform> Signer<P> {
     }
 
     fn commit(&self, caller: &Caller, round1: &Arc<Round1>) -> Result<Commitments, Refusal> {
-        self.count_refusal(self.frost.commit(&self.gate, &self.host, caller, round1, &mut self.cx.surroundings.rng()))
+        self.count_refusal(self.frost.commit(&self.gate, &self.host, caller, round1, &mut self.cx.env.rng()))
     }
 
     /// Round 2 for a peer.
@@ -203,7 +203,7 @@ impl<P: Platform> Signer<P> {
     }
 
     async fn make_batch(&self, coordinator: NodeId, pairs: usize) -> Result<Making, Refusal> {
-        let mut rng = self.cx.surroundings.rng();
+        let mut rng = self.cx.env.rng();
         let mut making = self.frost.begin_batch(coordinator, pairs, self.cx.now_ms())?;
         while self.frost.fill_batch(&self.cx.identity, &mut making, self.step(pairs), &mut rng)? {
             P::sleep(REST).await;

@@ -24,12 +24,12 @@ use super::*;
 use crate::core::testing::{genesis, identity, node, voter};
 
 /// Long enough for whatever a busy machine does; reached only when something hangs.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long something is watched that must not happen.
 const MOMENT: Duration = Duration::from_millis(200);
 
 async fn soon<T>(future: impl Future<Output = T>) -> T {
-    timeout(PATIENCE, future).await.unwrap()
+    timeout(TIMEOUT, future).await.unwrap()
 }
 
 /// Calls that begin with this byte get a large answer.
@@ -89,7 +89,7 @@ impl Listening {
         let acceptor = TlsAcceptor::from(tls::peer_server_config(&identity(1), peers.allowed()).unwrap());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let limits = AcceptLimits { max_connections: 64, max_per_ip: 64, handshake_timeout: PATIENCE };
+        let limits = AcceptLimits { max_connections: 64, max_per_ip: 64, handshake_timeout: TIMEOUT };
         let connections = rpc_serve::incoming(listener, acceptor, limits);
         let desk = Desk::new(answers);
         let arrival = Arrival { boot: BootId { counter: 1, random: [1; 16] }, entries: 0, lineage: Default::default() };
@@ -101,7 +101,7 @@ impl Listening {
     /// Opens a stream as another member and exchanges hellos.
     async fn open(&self, number: u8, lane: Lane) -> PeerStream {
         let config = tls::peer_client_config(&identity(number.into()), identity(1).public()).unwrap();
-        let mut client = PeerClient::new(rpc_serve::channel(self.address.to_string(), config, PATIENCE))
+        let mut client = PeerClient::new(rpc_serve::channel(self.address.to_string(), config, TIMEOUT))
             .max_decoding_message_size(FRAME_BYTES);
         let (frames, outgoing) = mpsc::channel(16);
         let arrival =
@@ -183,7 +183,7 @@ async fn a_node_that_leaves_is_cut_off_and_one_that_joins_is_let_in() {
         assert!(stream.ends().await);
     }
     let refused = tls::peer_client_config(&identity(2), identity(1).public()).unwrap();
-    let mut client = PeerClient::new(rpc_serve::channel(node.address.to_string(), refused, PATIENCE));
+    let mut client = PeerClient::new(rpc_serve::channel(node.address.to_string(), refused, TIMEOUT));
     let (_frames, outgoing) = mpsc::channel(16);
     assert!(soon(client.work(ReceiverStream::new(outgoing))).await.is_err());
     let mut joined = node.open(4, Lane::Work).await;

@@ -13,7 +13,7 @@ use tonic::Status;
 use super::{ClientService, Place};
 use crate::core::holder::evaluation::envelopes::{Collected, Served};
 use crate::core::holder::evaluation::{Delivery, Job};
-use crate::core::types::{NodeTypes, Surroundings, Transport};
+use crate::core::types::{Environment, NodeTypes, Transport};
 use crate::serve::room::Share;
 use crate::store::Store;
 
@@ -26,7 +26,7 @@ struct Admitted<'a> {
     known_certificate: Option<Digest>,
 }
 
-impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> ClientService<C, T, S, E> {
+impl<C: NodeTypes, T: Transport, S: Store, E: Environment> ClientService<C, T, S, E> {
     pub(super) async fn answer_envelope(&self, account: &Account, bytes: &[u8]) -> Result<EnvelopeAnswer, Status> {
         let cluster = self.core.cluster();
         let envelope: Envelope = decode(bytes).map_err(|error| to_status(&error.into()))?;

@@ -8,8 +8,8 @@ use symbolon_protocol::state::apply;
 use symbolon_protocol::state::records::STATE_VERSION;
 
 use super::{Cluster, Remains};
+use crate::level_b::environment::SharedRng;
 use crate::level_b::store::SimStore;
-use crate::level_b::surroundings::SharedRng;
 use crate::level_b::types::{Life, derive};
 
 impl Cluster {

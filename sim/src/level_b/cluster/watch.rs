@@ -17,7 +17,7 @@ use symbolon_protocol::state::records::{self, AttemptRecord, Trigger, VersionRec
 use symbolon_protocol::table::read;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Cluster, PATIENCE};
+use super::{Cluster, TIMEOUT};
 use crate::invariants::NO_FALSE_BLAME;
 use crate::level_b::attic::Share;
 use crate::level_b::heard::spells;
@@ -38,8 +38,8 @@ impl Cluster {
                 self.trace.note(what, b"");
                 return self.check_erased();
             }
-            if begun.elapsed() >= PATIENCE {
-                return Err(format!("waited {PATIENCE:?} for {what} ({})", self.describe()));
+            if begun.elapsed() >= TIMEOUT {
+                return Err(format!("waited {TIMEOUT:?} for {what} ({})", self.describe()));
             }
             sleep(LOOK).await;
         }
@@ -47,9 +47,9 @@ impl Cluster {
 
     /// Waits for an answer.
     pub(crate) async fn within<F: Future>(&self, what: &str, answer: F) -> Result<F::Output, String> {
-        let answered = timeout(PATIENCE, answer).await;
+        let answered = timeout(TIMEOUT, answer).await;
         self.check_safety()?;
-        answered.map_err(|_| format!("waited {PATIENCE:?} for {what} ({})", self.describe()))
+        answered.map_err(|_| format!("waited {TIMEOUT:?} for {what} ({})", self.describe()))
     }
 
     /// Asks a node as a client does that loses its connection when the node crashes: none when it does not run, or crashed

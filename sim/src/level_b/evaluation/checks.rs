@@ -31,7 +31,7 @@ pub(crate) const STAGED_UNUSED: &str = "staged-unused";
 /// A restore gives back everything that the backup service has reported as written.
 pub(crate) const RESTORED_WHOLE: &str = "restored-whole";
 
-/// A bug in the simulated clients or their surroundings. Production code has no hooks.
+/// A bug in the simulated clients or their environment. Production code has no hooks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Bug {
     TrustsReply,

@@ -15,7 +15,7 @@ use symbolon_protocol::wire::encode;
 use super::checks::{Bug, SAME_OUTPUT};
 use super::{Exchange, Failure, Question, Route, User, bad_reply};
 use crate::invariants::NO_FALSE_BLAME;
-use crate::level_b::evil::EnvelopeLie;
+use crate::level_b::byzantine::EnvelopeLie;
 
 /// Each client's keys for replies.
 #[derive(Default)]
@@ -46,7 +46,7 @@ struct Terms {
 impl User<'_> {
     /// The keys for replies, if this question is to go in an envelope.
     pub(super) fn recipient_for(&self, question: &Question) -> Option<Rc<Recipient>> {
-        let is_honest = self.library.liars.borrow().is_empty() && !matches!(self.route, Route::Unchecked(_));
+        let is_honest = self.library.byzantine_nodes.borrow().is_empty() && !matches!(self.route, Route::Unchecked(_));
         let recipients = &mut *self.library.recipients.borrow_mut();
         recipients.is_due ^= true;
         if !recipients.is_due || !is_honest || question.operation == Operation::Agree || question.disguise.is_some() {
@@ -159,14 +159,14 @@ impl User<'_> {
     }
 
     fn falsify(&self, on: NodeId, recipient: &Recipient, collected: &mut Collected) {
-        let liars = self.library.envelope_liars.borrow();
+        let byzantine_nodes = self.library.envelope_lies.borrow();
         // A client that takes one holder's PRF value is in the same place as one to whom all holders give that value.
-        let believed = collected.replies.iter().find_map(|reply| liars.get(&reply.node));
+        let believed = collected.replies.iter().find_map(|reply| byzantine_nodes.get(&reply.node));
         let believed = believed.filter(|lie| **lie == EnvelopeLie::PrfValue && self.library.has(Bug::TrustsOnePrf));
         for reply in &mut collected.replies {
-            liars.get(&reply.node).or(believed).and_then(|lie| lie.falsify_own(recipient, reply));
+            byzantine_nodes.get(&reply.node).or(believed).and_then(|lie| lie.falsify_own(recipient, reply));
         }
-        liars.get(&on).into_iter().for_each(|lie| lie.falsify_answer(on, collected));
+        byzantine_nodes.get(&on).into_iter().for_each(|lie| lie.falsify_answer(on, collected));
     }
 
     fn judge(
@@ -179,7 +179,7 @@ impl User<'_> {
         let cluster = self.cluster();
         let digest = request.digest();
         let mut partials = Vec::new();
-        let lies = |node: &NodeId| self.library.envelope_liars.borrow().contains_key(node);
+        let lies = |node: &NodeId| self.library.envelope_lies.borrow().contains_key(node);
         for index in served.replies {
             let (opened, reply) = opened.get_mut(usize::from(index)).ok_or_else(|| bad_reply("a reply is missing"))?;
             let holder = cluster.identity(reply.node)?.public();

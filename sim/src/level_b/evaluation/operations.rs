@@ -102,7 +102,7 @@ impl User<'_> {
         self.despite_conflicts(async |user| {
             let (key, command) = user.seal_secret(path, value, GRACE_MS).await?;
             let request = user.client.signed(command.into(), Some(key), VersionSelector::All, &[], [].into());
-            let order = async |on| user.call(on, async |core| core.order_request(request.clone()).await).await;
+            let order = async |on| user.call(on, async |core| core.commit_request(request.clone()).await).await;
             user.fail_over(order).await.map(drop)
         })
         .await
@@ -136,8 +136,8 @@ impl User<'_> {
         let fetch = SecretCommand::Fetch { path: path.clone(), version: None };
         self.read(async |on| {
             let sealed = self.query(on, &fetch).await?;
-            Ok(match self.library.liar(on) {
-                Some(liar) => liar.falsify_secret(sealed),
+            Ok(match self.library.byzantine_node(on) {
+                Some(byzantine_node) => byzantine_node.falsify_secret(sealed),
                 None => sealed,
             })
         })

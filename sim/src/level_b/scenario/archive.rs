@@ -19,11 +19,11 @@ use tokio::time::{Instant, sleep};
 use super::keys::{is_resharing, numbered_version_on};
 use super::world::World;
 use crate::level_b::client::{AGAIN, Client, plan};
-use crate::level_b::cluster::{PATIENCE, name};
+use crate::level_b::cluster::{TIMEOUT, name};
+use crate::level_b::environment::SharedRng;
 use crate::level_b::evaluation::checks::{Bug, DECRYPTS, NODES_BLIND, PRF_SEALED, READS_BACK, SAME_OUTPUT};
 use crate::level_b::evaluation::{Failure, Library, Route, User};
 use crate::level_b::heard::Heard;
-use crate::level_b::surroundings::SharedRng;
 use crate::level_b::wiretap::Secrets;
 
 /// How often a resharing is requested before the run fails.
@@ -220,12 +220,12 @@ impl DataWorld {
     }
 }
 
-/// Repeats an attempt until it succeeds, or the patience is used up.
+/// Repeats an attempt until it succeeds, or the timeout has passed.
 pub(super) async fn eventually<T>(mut attempt: impl AsyncFnMut() -> Result<T, String>) -> Result<T, String> {
     let begun = Instant::now();
     loop {
         match attempt().await {
-            Err(_) if begun.elapsed() < PATIENCE => sleep(AGAIN).await,
+            Err(_) if begun.elapsed() < TIMEOUT => sleep(AGAIN).await,
             result => return result,
         }
     }

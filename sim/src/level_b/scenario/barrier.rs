@@ -1,4 +1,4 @@
-//! A right that was taken away is gone, also where nobody heard of it: keys are revoked while a minority is cut off that holds
+//! A right that was withdrawn is gone, also where nobody heard of it: keys are revoked while a minority is cut off that holds
 //! enough shares to sign and reaches nobody but the client that asks it, again and again.
 //!
 //! Whatever is asked for after the revocation was answered must come to nothing; what was asked for before may be signed. The
@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 use super::keys::version_on;
 use super::world::World;
 use crate::level_b::cluster::{Cluster, Shape};
-use crate::level_b::surroundings::Clock;
+use crate::level_b::environment::Clock;
 
 /// Holders that a signature needs: the minority is enough.
 const THRESHOLD: usize = 2;

@@ -20,10 +20,10 @@ use tokio::time::{Instant, sleep};
 
 use super::keys::{epoch_on, open_epochs, until_healed, until_reshared, version_on};
 use super::world::{Keyed, World};
+use crate::level_b::byzantine::{Keeps, says_activated};
 use crate::level_b::client::{AGAIN, plan};
-use crate::level_b::cluster::{Cluster, PATIENCE, Shape};
+use crate::level_b::cluster::{Cluster, Shape, TIMEOUT};
 use crate::level_b::crowd::Crowd;
-use crate::level_b::evil::{Keeps, says_activated};
 use crate::level_b::types::{SimCore, without};
 
 /// Holders that a signature needs; two lost nodes have as many.
@@ -98,8 +98,8 @@ async fn keep_signing(world: &Keyed, signed: &Cell<usize>, over: &Cell<bool>) ->
             signed.set(signed.get() + 1);
             last = Instant::now();
         }
-        if last.elapsed() >= PATIENCE {
-            return Err(format!("nothing was signed for {PATIENCE:?}"));
+        if last.elapsed() >= TIMEOUT {
+            return Err(format!("nothing was signed for {TIMEOUT:?}"));
         }
         sleep(SIGN).await;
     }
@@ -389,7 +389,7 @@ async fn until_roles(world: &Keyed, on: NodeId) -> Result<(), String> {
         let votes = |raft: &str| matches!(raft, "leader" | "follower");
         let odd = view.members.iter().find(|one| votes(&one.raft) != (one.member.role == MemberRole::Voter));
         let Some(odd) = odd else { return Ok(()) };
-        if begun.elapsed() >= PATIENCE {
+        if begun.elapsed() >= TIMEOUT {
             return Err(format!("`{}` is {} in Raft", odd.member.name, odd.raft));
         }
         sleep(AGAIN).await;

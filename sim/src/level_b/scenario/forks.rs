@@ -17,9 +17,9 @@ use symbolon_protocol::request::{KeyPolicy, SignedRequest};
 use tokio::time::{Instant, sleep};
 
 use super::world::{Keyed, World};
+use crate::level_b::byzantine::{Agrees, Face, Forks};
 use crate::level_b::client::add_guest;
 use crate::level_b::cluster::{Cluster, Shape};
-use crate::level_b::evil::{Agrees, Face, Forks};
 use crate::level_b::types::derive;
 
 /// Five voters. There is no checkpoint, in which a node would find the history of others.
@@ -133,7 +133,7 @@ impl Run<'_> {
             guests += 1;
             let action = add_guest(&format!("guest-{guests}"), &derive(guests, "guest", &[]))?;
             let request = self.world.client.request(action, None, &[]);
-            let ordered = |core: crate::level_b::types::SimCore| async move { core.order_request(request).await };
+            let ordered = |core: crate::level_b::types::SimCore| async move { core.commit_request(request).await };
             // Nobody knows who still orders what.
             let _ = self.world.cluster.served(self.leader, "an entry", ordered).await?;
             sleep(PAUSE).await;

@@ -5,7 +5,7 @@ use symbolon_protocol::request::KeyPolicy;
 use super::world::World;
 use crate::level_b::cluster::Shape;
 
-/// Enough requests for the coordinator to have nonce batches in stock.
+/// Enough requests for the coordinator to have nonce batches in its pool.
 const WARM_UP: u8 = 8;
 /// Enough requests to use up the nonce batches from before the fault.
 const REQUESTS: u8 = 64;

@@ -1,4 +1,4 @@
-//! A leader and voters that lie, over the real codec: see [`evil`](crate::level_b::evil). Nothing that they say counts where it
+//! A leader and voters that lie, over the real codec: see [`byzantine`](crate::level_b::byzantine). Nothing that they say counts where it
 //! must not, and whatever they do the others go on.
 
 mod throne;
@@ -25,10 +25,10 @@ use tokio::time::sleep;
 
 use self::throne::{depose, drive_apart, freeze_time, idle, lead_unelected};
 use super::world::{Keyed, World};
+use crate::level_b::byzantine::{Corrupts, Denies, Forgery, TwoHistories, Usurps, Withholds};
 use crate::level_b::client::add_guest;
 use crate::level_b::cluster::{Cluster, Shape};
 use crate::level_b::crowd::Crowd;
-use crate::level_b::evil::{Corrupts, Denies, Forgery, TwoHistories, Usurps, Withholds};
 use crate::level_b::types::{SimTypes, without};
 
 /// Holders that a signature needs.
@@ -69,7 +69,7 @@ pub(super) enum Lie {
     TwoHistories,
 }
 
-/// `forged`: only this lie is told, by a liar that has every voter's key.
+/// `forged`: only this lie is told, by a Byzantine node that has every voter's key.
 pub(super) async fn play(seed: u64, forged: Option<Lie>) -> Result<String, String> {
     let world = World::found(seed, Shape::WITH_LEARNER)?.start().await?.create_release_key(THRESHOLD).await?;
     let World { client, cluster, .. } = &world;
@@ -126,7 +126,7 @@ async fn tell(world: &Keyed, lie: Lie, forges: bool) -> Result<(), String> {
     }
 }
 
-/// For whom a liar signs: itself, or everybody.
+/// For whom a Byzantine node signs: itself, or everybody.
 fn keys(world: &Keyed, me: NodeId, forges: bool) -> Result<BTreeMap<NodeId, Identity>, String> {
     let signs = world.cluster.members().into_iter().filter(|node| *node == me || forges);
     signs.map(|node| Ok((node, world.cluster.identity(node)?))).collect()
@@ -186,7 +186,7 @@ async fn deny(world: &Keyed) -> Result<(), String> {
     cluster.network.deceive(leader, Arc::<Denies>::clone(&deceit));
     let follower = world.chance.pick(&without(&voters(world), &[leader]))?;
     let request = client.request(add_guest("denied", &[91; 32])?, None, &[]);
-    let answer = cluster.core(follower)?.order_request(request).await;
+    let answer = cluster.core(follower)?.commit_request(request).await;
     cluster.network.repent(leader);
     match answer {
         _ if deceit.told.load(Ordering::Relaxed) == 0 => Err("the leader denied no change".to_owned()),
@@ -217,7 +217,7 @@ async fn impersonate(world: &Keyed) -> Result<(), String> {
     let cluster = &world.cluster;
     let leader = world.cluster.leader()?;
     let others = without(&voters(world), &[leader]);
-    let evil = world.chance.pick(&others)?;
+    let byzantine = world.chance.pick(&others)?;
     let number = |node: NodeId| u64::from(node.get());
     let vote = |term, node| VoteRequest::<SimTypes>::new(Vote::new(term, node), None);
     let append = |term, node| AppendEntriesRequest::<SimTypes> {
@@ -227,9 +227,9 @@ async fn impersonate(world: &Keyed) -> Result<(), String> {
         leader_commit: None,
     };
     let bytes = |packed: std::io::Result<Vec<u8>>| packed.map(Bytes).map_err(|e| e.to_string());
-    for to in cluster.others(&[evil]) {
-        let name = number(world.chance.pick(&without(&voters(world), &[evil]))?);
-        let own = number(evil);
+    for to in cluster.others(&[byzantine]) {
+        let name = number(world.chance.pick(&without(&voters(world), &[byzantine]))?);
+        let own = number(byzantine);
         let far = u64::MAX;
         let calls = [
             RaftCall::Vote(bytes(pack(&vote(500, name)))?),
@@ -240,7 +240,7 @@ async fn impersonate(world: &Keyed) -> Result<(), String> {
             RaftCall::Append(bytes(pack(&append(far, own)))?, Grants::new()),
         ];
         for call in world.chance.shuffled(&calls) {
-            match raft_call(cluster, evil, to, &call).await? {
+            match raft_call(cluster, byzantine, to, &call).await? {
                 RaftAnswer::Refused(_) => {}
                 answer => return Err(format!("node {to} answered {answer:?} to {call:?}")),
             }
@@ -257,8 +257,8 @@ async fn impersonate(world: &Keyed) -> Result<(), String> {
         if let Some(first) = noise.first_mut() {
             *first %= 24;
         }
-        let to = world.any_except(&[evil])?;
-        let asked = cluster.node(evil)?.transport.call(to, lane, noise);
+        let to = world.any_except(&[byzantine])?;
+        let asked = cluster.node(byzantine)?.transport.call(to, lane, noise);
         cluster.within("an answer to noise", asked).await?.map_err(|e| e.to_string())?;
     }
     Ok(())
@@ -316,30 +316,31 @@ fn forger(world: &Keyed, leader: NodeId, forgery: Forgery, forges: bool) -> Resu
 
 async fn tell_two_histories(world: &Keyed) -> Result<(), String> {
     let cluster = &world.cluster;
-    let evil = world.chance.pick(&voters(world))?;
-    let others = cluster.others(&[evil]);
+    let byzantine = world.chance.pick(&voters(world))?;
+    let others = cluster.others(&[byzantine]);
     let mut told = world.chance.shuffled(&others);
     told.truncate(1 + world.chance.below(others.len() - 1));
-    let identity = cluster.identity(evil)?;
+    let identity = cluster.identity(byzantine)?;
     let deceit = TwoHistories { identity, cluster: cluster.genesis.cluster_id(), told };
-    cluster.network.deceive(evil, Arc::new(deceit));
-    let key = key_of(cluster, evil)?;
+    cluster.network.deceive(byzantine, Arc::new(deceit));
+    let key = key_of(cluster, byzantine)?;
     // Voters hear from each other what a voter signed. Whoever only asks has what it was told itself.
     let voters = voters(world);
     let proved = |cluster: &Cluster| {
-        let proves = |proof: &Equivocation| proof.node() == evil && proof.proves(&key, &cluster.genesis.cluster_id());
+        let proves =
+            |proof: &Equivocation| proof.node() == byzantine && proof.proves(&key, &cluster.genesis.cluster_id());
         cluster.all(|on, core| {
-            Ok(on == evil || !voters.contains(&on) || core.lease_view().equivocations.iter().any(proves))
+            Ok(on == byzantine || !voters.contains(&on) || core.lease_view().equivocations.iter().any(proves))
         })
     };
     cluster.until("all voters to have the proof", proved).await?;
     for on in &others {
         world.client.sign(*on, &world.key, b"beside one who signed two histories").await?;
-        if voters.contains(on) && cluster.core(*on)?.lease_view().counted.contains(&evil) {
+        if voters.contains(on) && cluster.core(*on)?.lease_view().counted.contains(&byzantine) {
             return Err(format!("node {on} counts one who signed two histories"));
         }
     }
-    cluster.network.repent(evil);
+    cluster.network.repent(byzantine);
     Ok(())
 }
 

@@ -9,16 +9,16 @@ use symbolon_protocol::request::Setting;
 
 use super::archive::{Archive, DataWorld, path, tenant};
 use super::world::World;
+use crate::level_b::byzantine::{ENVELOPE_LIES, EnvelopeLie};
 use crate::level_b::client::plan;
 use crate::level_b::cluster::Shape;
 use crate::level_b::evaluation::checks::{Bug, LIAR_EXCLUDED, NOT_STRIPPED};
 use crate::level_b::evaluation::{Failure, Route};
-use crate::level_b::evil::{ENVELOPE_LIES, EnvelopeLie};
 
 /// Rounds within which a client must have noticed a lie.
 const ROUNDS: usize = 16;
 
-/// Even seeds have one liar and 2-of-3 keys, odd seeds two liars and 3-of-5 keys.
+/// Even seeds have one Byzantine node and 2-of-3 keys, odd seeds two Byzantine nodes and 3-of-5 keys.
 pub(super) async fn play(seed: u64, bug: Option<Bug>) -> Result<String, String> {
     let (voters, threshold) = if seed.is_multiple_of(2) { (3, 2) } else { (5, 3) };
     let world = World::found(seed, Shape::of(voters))?.start_for_data(bug).await?;
@@ -35,14 +35,14 @@ pub(super) async fn play(seed: u64, bug: Option<Bug>) -> Result<String, String> 
     world.rotate(archive.encrypt, threshold).await?;
     cluster.settle().await?;
 
-    let mut liars = chance.shuffled(&cluster.members());
-    liars.truncate(threshold - 1);
+    let mut byzantine_nodes = chance.shuffled(&cluster.members());
+    byzantine_nodes.truncate(threshold - 1);
     for (number, lie) in chance.shuffled(&ENVELOPE_LIES).into_iter().enumerate() {
         if number == ENVELOPE_LIES.len() / 2 {
             world.reshare_all(&plan(cluster.members(), threshold)?).await?;
         }
         cluster.trace.note("lie", format!("{lie:?}").as_bytes());
-        endure(&world, &mut archive, &liars, lie).await.map_err(|why| format!("{lie:?}: {why}"))?;
+        endure(&world, &mut archive, &byzantine_nodes, lie).await.map_err(|why| format!("{lie:?}: {why}"))?;
     }
     check_not_stripped(&world, &archive).await?;
     archive.check(world.admin()).await?;
@@ -52,16 +52,17 @@ pub(super) async fn play(seed: u64, bug: Option<Bug>) -> Result<String, String> 
 async fn endure(
     world: &DataWorld,
     archive: &mut Archive<'_>,
-    liars: &[NodeId],
+    byzantine_nodes: &[NodeId],
     lie: EnvelopeLie,
 ) -> Result<(), String> {
     let library = world.library();
-    library.envelope_liars.replace(liars.iter().map(|node| (*node, lie)).collect());
+    library.envelope_lies.replace(byzantine_nodes.iter().map(|node| (*node, lie)).collect());
     library.has_noticed.set(false);
     for _ in 0..ROUNDS {
-        let liar = world.chance.pick(liars)?;
+        let byzantine_node = world.chance.pick(byzantine_nodes)?;
         // A coordinator always uses its own share, so a holder that lies is sure to be heard there.
-        let user = world.admin().by(if lie.is_holders() { Route::Only(liar) } else { Route::First(liar) });
+        let user =
+            world.admin().by(if lie.is_holders() { Route::Only(byzantine_node) } else { Route::First(byzantine_node) });
         let worked = async {
             archive.add_ciphertext(user).await?;
             archive.put_secret(user, path("app/password")?).await
@@ -71,7 +72,7 @@ async fn endure(
             break;
         }
     }
-    library.envelope_liars.take();
+    library.envelope_lies.take();
     // What was made under the lie must open without it.
     world.cluster.settle().await?;
     archive.check(world.admin()).await?;

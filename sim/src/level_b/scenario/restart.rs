@@ -25,7 +25,7 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     for round in 0..ROUNDS {
         let leader = cluster.leader()?;
         let core = cluster.core(leader)?;
-        let orders = (0..UNDER_WAY).map(|number| Ok(core.order_request(guest(client, round * 10 + number)?)));
+        let orders = (0..UNDER_WAY).map(|number| Ok(core.commit_request(guest(client, round * 10 + number)?)));
         let orders = join_all(orders.collect::<Result<Vec<_>, String>>()?);
         // Nobody knows what becomes of them.
         let _ = timeout(chance.time(AFTER_MS), orders).await;

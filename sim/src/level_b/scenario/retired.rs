@@ -20,9 +20,9 @@ use tokio::time::{Instant, sleep};
 use super::churn;
 use super::liars::raft_call;
 use super::world::{Keyed, World};
+use crate::level_b::byzantine::{HandsOut, Offer, OldState, Vouches};
 use crate::level_b::client::check_report;
 use crate::level_b::cluster::{Cluster, Shape};
-use crate::level_b::evil::{HandsOut, Offer, OldState, Vouches};
 
 /// Three voters, of whom two leave, and a member that only follows and holds shares.
 const SHAPE: Shape = Shape { voters: 3, learners: 1, checkpoint_entries: 16 };

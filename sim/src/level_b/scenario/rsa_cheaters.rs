@@ -20,10 +20,10 @@ use super::keys::{epoch_on, until_healed};
 use super::suites::Cheater;
 use super::world::{Keyed, World};
 use crate::invariants::NO_FALSE_BLAME;
+use crate::level_b::byzantine::{FalseDealer, Falsified, LateDealer, Voter};
 use crate::level_b::client::plan;
 use crate::level_b::cluster::Shape;
 use crate::level_b::evaluation::checks::{Bug, DEALING_REJECTED, LIAR_EXCLUDED};
-use crate::level_b::evil::{FalseDealer, Falsified, LateDealer, Voter};
 use crate::level_b::network::Deceit;
 
 /// A coordinator draws its first signers at random, and avoids both cheaters one time in four.
@@ -98,24 +98,24 @@ pub(super) async fn play_dealer(seed: u64, bug: Option<Bug>) -> Result<String, S
     // The import's crash may have made a holder the leader, which then plays the punctual one.
     let leader = cluster.leader()?;
     let followers = Vec::from_iter(world.chance.shuffled(&roster).into_iter().filter(|node| *node != leader));
-    let [liar, late, ..] = *followers else { return Err("too few holders follow".to_owned()) };
+    let [byzantine_node, late, ..] = *followers else { return Err("too few holders follow".to_owned()) };
     let voter = |node| Ok::<_, String>(Voter { core: cluster.core(node)?, identity: cluster.identity(node)? });
     let falsified = if seed.is_multiple_of(2) { Falsified::Offset } else { Falsified::Subshares };
-    cluster.network.deceive(liar, Arc::new(FalseDealer::new(voter(liar)?, falsified)));
+    cluster.network.deceive(byzantine_node, Arc::new(FalseDealer::new(voter(byzantine_node)?, falsified)));
     cluster.network.deceive(late, Arc::new(LateDealer { voter: voter(late)?, is_trusting: bug.is_some() }));
 
     let before = epoch_on(cluster, leader, &key)?;
     let refresh = world.client.change(leader, Action::RefreshKey { absent: Vec::new() }, Some(key));
     let verdicts = async {
-        let honest = || roster.iter().copied().filter(|node| *node != liar);
+        let honest = || roster.iter().copied().filter(|node| *node != byzantine_node);
         let is_accused = |_: &_| {
             let dealings = world.dealings(leader)?;
-            if let Some(holder) = honest().find(|holder| dealings.acknowledges(*holder, liar)) {
+            if let Some(holder) = honest().find(|holder| dealings.acknowledges(*holder, byzantine_node)) {
                 return Err(format!(
-                    "{DEALING_REJECTED}: node {holder} acknowledged false {falsified:?} of node {liar}"
+                    "{DEALING_REJECTED}: node {holder} acknowledged false {falsified:?} of node {byzantine_node}"
                 ));
             }
-            Ok(honest().all(|holder| dealings.accused.contains(&(liar, holder))))
+            Ok(honest().all(|holder| dealings.accused.contains(&(byzantine_node, holder))))
         };
         cluster.until("the honest holders to accuse the dealer", is_accused).await?;
         cluster.network.repent(late);
@@ -123,7 +123,7 @@ pub(super) async fn play_dealer(seed: u64, bug: Option<Bug>) -> Result<String, S
     };
     futures::future::try_join(refresh, verdicts).await?;
     cluster.until("the refresh", |cluster| Ok(epoch_on(cluster, leader, &key)? > before)).await?;
-    cluster.network.repent(liar);
+    cluster.network.repent(byzantine_node);
     until_healed(cluster, &key).await?;
     for on in roster {
         world.signers_through(on).await?;

@@ -211,7 +211,7 @@ async fn no_vote_of_an_empty_store(world: &Keyed) -> Result<(), String> {
     sleep(LONG).await;
     let on = world.chance.pick(here)?;
     let request = world.client.revocation(&world.key);
-    match cluster.served(on, "an answer", |core| async move { core.order_request(request).await }).await? {
+    match cluster.served(on, "an answer", |core| async move { core.commit_request(request).await }).await? {
         Err(refusal) if refusal.code == ErrorCode::NoQuorum => {}
         answer => return Err(format!("with the vote of an empty store a request was answered {answer:?}")),
     }

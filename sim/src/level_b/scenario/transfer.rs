@@ -62,7 +62,7 @@ async fn stop_leader(world: &World, first_guest: u64, fault: Fault) -> Result<()
     // Each is sent once, so that no retry hides a failure.
     let asked = cluster.core(follower)?;
     let orders =
-        requests.iter().map(|request| cluster.within("an ordered request", asked.order_request(request.clone())));
+        requests.iter().map(|request| cluster.within("a committed request", asked.commit_request(request.clone())));
     let (answers, remains) = join(join_all(orders), stop).await;
     cluster.network.heal();
     cluster.restart(leader, remains?).await?;

@@ -9,7 +9,7 @@ use symbolon_protocol::request::{Action, KeyPolicy};
 use super::keys::until_healed;
 use crate::level_b::client::Client;
 use crate::level_b::cluster::{Cluster, Shape};
-use crate::level_b::surroundings::SharedRng;
+use crate::level_b::environment::SharedRng;
 use crate::level_b::types::derive;
 
 /// A cluster, its administrator, and the scenario's random choices.

@@ -29,7 +29,7 @@ use super::{Attempt, Delivery, Evaluations, Job, stalled};
 use crate::core::holder::CATCH_UP;
 use crate::core::holder::coordination::{ROUND, backoff};
 use crate::core::holder::serials;
-use crate::core::types::{Platform, Surroundings};
+use crate::core::types::{Environment, Platform};
 
 /// A request that a threshold of holders has served.
 pub struct Served {
@@ -120,8 +120,7 @@ impl<P: Platform> Evaluations<P> {
                 Err(refusal) => drop(refusals.insert(request.digest(), refusal)),
             }
         }
-        let reply =
-            prover.seal(&self.signer.host, &self.signer.reply_keys, &released, &mut self.cx.surroundings.rng())?;
+        let reply = prover.seal(&self.signer.host, &self.signer.reply_keys, &released, &mut self.cx.env.rng())?;
         Ok(HolderAnswer::Decided { reply, refusals })
     }
 
@@ -137,12 +136,12 @@ impl<P: Platform> Evaluations<P> {
         let random = self.random();
         let attempt = |job: &Job| {
             // A refusal is final only after catching up, and the serial numbers of a use limit may take an entry in the log.
-            let standing = self.decide(&job.caller.request).ok()?;
+            let auth_context = self.decide(&job.caller.request).ok()?;
             // If this node would wait for a lease, so would the holders.
             self.signer.host.lease.await_fresh(job.caller.request.verified()).now_or_never()?;
-            let has_serials = standing.limits(job.caller.request.operation()).uses.is_some();
+            let has_serials = auth_context.limits(job.caller.request.operation()).uses.is_some();
             let may_wait = has_serials || job.delivery == Delivery::FromEveryone;
-            (!may_wait).then(|| self.attempt(job, standing.core(), &serials::Claim::default(), random))
+            (!may_wait).then(|| self.attempt(job, auth_context.core(), &serials::Claim::default(), random))
         };
         let attempts = jobs.iter().map(attempt).collect();
         let Collected { results, replies } = self.collect_all(offer, attempts).await;

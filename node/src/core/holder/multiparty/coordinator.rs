@@ -32,7 +32,7 @@ use crate::core::consensus::{Consensus, Members, Peers};
 use crate::core::context::NodeContext;
 use crate::core::holder::coordination::{Coordination, ROUND};
 use crate::core::holder::serials::Claim;
-use crate::core::types::{Platform, Surroundings};
+use crate::core::types::{Environment, Platform};
 
 /// Once a signer has aborted, how long the others get to say why.
 const GRACE: Duration = Duration::from_millis(250);
@@ -99,15 +99,15 @@ impl<P: Platform> MultipartyCoordinator<P> {
         let mut retries = 0;
         loop {
             let admitted = self.shared.authorise_signing(&caller.request, messages).await;
-            let standing = admitted.map_err(|refusal| self.shared.turn_down(caller, request, refusal))?;
-            let core = standing.core();
+            let auth_context = admitted.map_err(|refusal| self.shared.refuse_early(caller, request, refusal))?;
+            let core = auth_context.core();
             let suite = core.key.suite();
             let body = caller.request.body();
             let protocol = self.signer.protocol_of(suite)?;
             protocol.check_messages(suite, body, messages)?;
             let key = core.verifying_key().ok_or_else(|| Refusal::new(ErrorCode::Internal, "the key is malformed"))?;
             let job = Job { request, caller, messages, core, protocol, key: TaprootTweak::apply(&body.context, key)? };
-            match self.run(&job, &standing, &mut claim).await {
+            match self.run(&job, &auth_context, &mut claim).await {
                 Ok(signed) => return Ok(signed),
                 Err(refusal) => self.shared.prepare_retry(refusal, (core, &mut claim), retries).await?,
             }
@@ -115,10 +115,10 @@ impl<P: Platform> MultipartyCoordinator<P> {
         }
     }
 
-    async fn run(&self, job: &Job<'_>, standing: &Standing, claim: &mut Claim) -> Result<Signatures, Refusal> {
-        let [chance, ..] = self.cx.new_nonce();
+    async fn run(&self, job: &Job<'_>, auth_context: &Standing, claim: &mut Claim) -> Result<Signatures, Refusal> {
+        let [random_byte, ..] = self.cx.new_nonce();
         let me = job.core.holders.contains(&self.cx.me).then_some(self.cx.me);
-        let holders = Vec::from_iter(me.into_iter().chain(self.shared.other_holders(job.core, chance)));
+        let holders = Vec::from_iter(me.into_iter().chain(self.shared.other_holders(job.core, random_byte)));
         let mut probes = self.ask(job, &holders, (Task::Probe, &Claim::default()), ROUND);
         // Below state version 3 every new set costs a set-up of minutes, so the load is not spread.
         let preference = if matches!(job.protocol, Multiparty::Cggmp24(_)) { Vec::new() } else { holders };
@@ -134,8 +134,8 @@ impl<P: Platform> MultipartyCoordinator<P> {
             match selection.choose() {
                 Choice::Sign(holders) => {
                     // Only now, so that waiting for a set-up uses up no serials.
-                    let assigned = self.shared.assign_serials(&job.caller.request, standing, claim).await;
-                    assigned.map_err(|refusal| self.shared.turn_down(job.caller, job.request, refusal))?;
+                    let assigned = self.shared.assign_serials(&job.caller.request, auth_context, claim).await;
+                    assigned.map_err(|refusal| self.shared.refuse_early(job.caller, job.request, refusal))?;
                     let signed = match &mut partials {
                         Some(partials) => (self.collect(job, &holders, claim, &mut selection, partials).await?)
                             .map(|combined| (combined.signatures, combined.signers)),
@@ -259,7 +259,7 @@ impl<P: Platform> MultipartyCoordinator<P> {
         timeout: Duration,
     ) -> FuturesUnordered<impl Future<Output = Reply> + use<'a, P>> {
         let mut random = [0; 16];
-        self.cx.surroundings.rng().fill_bytes(&mut random);
+        self.cx.env.rng().fill_bytes(&mut random);
         let version = job.core.version;
         let epoch = job.core.epoch;
         let session = claim.session(random);

@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 use crate::core::consensus::Peers;
 use crate::core::context::NodeContext;
 use crate::core::lock;
-use crate::core::types::{Platform, Priority, Surroundings};
+use crate::core::types::{Environment, Platform, Priority};
 
 /// How long a party waits for the delivery of a message, and for another to open the session.
 const DELIVERY: Duration = Duration::from_secs(5);
@@ -32,7 +32,7 @@ pub(super) const WATCH: Duration = Duration::from_millis(250);
 const OVERHEAD_BYTES: usize = 4_096;
 
 type Received = (NodeId, Bytes);
-pub(super) type Rng<P> = <<P as Platform>::Surroundings as Surroundings>::Rng;
+pub(super) type Rng<P> = <<P as Platform>::Environment as Environment>::Rng;
 /// Takes a contribution through the release path.
 pub(super) type Releaser<'a> = &'a (dyn Fn(Contribution) -> BoxFuture<'a, Result<Vec<u8>, Refusal>> + Sync);
 
@@ -112,7 +112,7 @@ impl<P: Platform> Sessions<P> {
             Err(refusal) => return Ended { result: Err(refusal), was_opened: false },
         };
         let session = async {
-            let opening = Seat::open(terms.id, self.cx.me, &terms.signers, &mut self.cx.surroundings.rng());
+            let opening = Seat::open(terms.id, self.cx.me, &terms.signers, &mut self.cx.env.rng());
             let seat = link.drive(opening, release).await?;
             link.is_opened = true;
             let first = self.compute(terms.priority, move |rng| start(seat, rng)).await?;
@@ -135,7 +135,7 @@ impl<P: Platform> Sessions<P> {
         priority: Priority,
         work: impl FnOnce(&mut Rng<P>) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Refusal> {
-        let mut rng = self.cx.surroundings.rng();
+        let mut rng = self.cx.env.rng();
         self.cx.compute(priority, move || work(&mut rng)).await?
     }
 
@@ -185,7 +185,7 @@ impl<'a, P: Platform> Link<'a, P> {
                 self.sessions.compute(self.terms.priority, move |rng| round.finish(received, rng)).await?
             } else {
                 // The opening round only hashes.
-                round.finish(received, &mut self.sessions.cx.surroundings.rng())?
+                round.finish(received, &mut self.sessions.cx.env.rng())?
             };
         }
     }

@@ -29,7 +29,7 @@ use crate::core::consensus::{Consensus, Replica};
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::holder::CATCH_UP;
 use crate::core::holder::signer::Signer;
-use crate::core::types::{Platform, Priority, Surroundings as _};
+use crate::core::types::{Environment as _, Platform, Priority};
 
 /// Concurrent BIP-340 and hybrid sessions.
 const FROST_SESSIONS: usize = 128;
@@ -79,8 +79,8 @@ impl<P: Platform> MultipartySigner<P> {
             wear: Wear::new(Arc::clone(&cx)),
             cggmp24: Cggmp24::new(Arc::clone(&sessions), Arc::clone(&signer.host.shares), Arc::clone(&failures)),
             frost_slots: Slots::new(cx.me, FROST_SESSIONS),
-            ecdsa_slots: Slots::new(cx.me, ECDSA_SLOTS_PER_CORE * cx.surroundings.cores()),
-            rsa_slots: Slots::new(cx.me, RSA_SLOTS_PER_CORE * cx.surroundings.cores()),
+            ecdsa_slots: Slots::new(cx.me, ECDSA_SLOTS_PER_CORE * cx.env.cores()),
+            rsa_slots: Slots::new(cx.me, RSA_SLOTS_PER_CORE * cx.env.cores()),
             cx,
             replica,
             signer,
@@ -138,8 +138,12 @@ impl<P: Platform> MultipartySigner<P> {
         let request = Arc::new(self.signer.arrivals.verify_action(&call.request).await?);
         // The coordinator accepted it, so a refusal here most likely means that this node is behind.
         match self.signer.gate.standing(&self.signer.host, &request) {
-            Ok(standing) if (standing.core().version, standing.core().epoch) >= (call.version, call.epoch) => {
-                self.signer.await_serials((standing.core(), standing.limits()), coordinator, call.session).await;
+            Ok(auth_context)
+                if (auth_context.core().version, auth_context.core().epoch) >= (call.version, call.epoch) =>
+            {
+                self.signer
+                    .await_serials((auth_context.core(), auth_context.limits()), coordinator, call.session)
+                    .await;
             }
             _ => drop(self.replica.catch_up(CATCH_UP).await),
         }
@@ -232,7 +236,7 @@ impl<P: Platform> MultipartySigner<P> {
     }
 
     /// Reserves capacity for a session, and gathers its secrets.
-    fn equip(
+    fn prepare_session(
         &self,
         protocol: Multiparty,
         (caller, task): (&Caller, &Task),
@@ -269,8 +273,8 @@ impl<P: Platform> MultipartySigner<P> {
     ) -> Result<Vec<Bytes>, Refusal> {
         let (signers, messages) = call.task.signing().ok_or_else(|| aborted("there is nothing to sign"))?;
         let id = call.session_id(caller.coordinator);
-        let equipped = self.equip(protocol, (caller, &call.task), core);
-        let (slots, signer) = equipped.inspect_err(|_| self.sessions.abort(id, signers, true))?;
+        let prepared = self.prepare_session(protocol, (caller, &call.task), core);
+        let (slots, signer) = prepared.inspect_err(|_| self.sessions.abort(id, signers, true))?;
         let is_recorded = AtomicBool::new(false);
         let release = |contribution| {
             if is_recorded.swap(true, Ordering::Relaxed) {

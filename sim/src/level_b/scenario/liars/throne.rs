@@ -18,8 +18,8 @@ use symbolon_protocol::wire::{Bytes, decode, encode};
 use tokio::time::sleep;
 
 use super::{keys, raft_call, voters};
+use crate::level_b::byzantine::{Keeps, append_in};
 use crate::level_b::cluster::Cluster;
-use crate::level_b::evil::{Keeps, append_in};
 use crate::level_b::network::Deceit;
 use crate::level_b::scenario::world::Keyed;
 use crate::level_b::types::{SimTypes, without};
@@ -65,26 +65,26 @@ impl Deceit for Deposes {
 pub(super) async fn lead_unelected(world: &Keyed, forges: bool) -> Result<(), String> {
     let cluster = &world.cluster;
     let leader = world.cluster.leader()?;
-    let evil = world.chance.pick(&without(&voters(world), &[leader]))?;
+    let byzantine = world.chance.pick(&without(&voters(world), &[leader]))?;
     for turn in 1..=TRIES {
-        let last = last_entry(cluster, evil)?;
+        let last = last_entry(cluster, byzantine)?;
         let next = LogId::new(Committed { term: last.leader_id.term + turn }, last.index + 1);
-        let ballot = Ballot { term: next.leader_id.term, leader: evil };
-        let mut grants = keys(world, evil, forges)?;
-        grants.remove(&evil);
+        let ballot = Ballot { term: next.leader_id.term, leader: byzantine };
+        let mut grants = keys(world, byzantine, forges)?;
+        grants.remove(&byzantine);
         let sign = |(node, key): (NodeId, Identity)| (node, ballot.sign(&key, &cluster.genesis.cluster_id()));
         let grants: Grants = grants.into_iter().map(sign).collect();
-        for (number, to) in (0u64..).zip(world.chance.shuffled(&cluster.others(&[evil]))) {
+        for (number, to) in (0u64..).zip(world.chance.shuffled(&cluster.others(&[byzantine]))) {
             let entry = Entry { time_ms: cluster.now_ms() + number % 2, payload: Payload::Tick };
             let payload = EntryPayload::Normal(EntryBytes(encode(&entry)));
             let rpc = AppendEntriesRequest::<SimTypes> {
-                vote: Vote::new_committed(next.leader_id.term, u64::from(evil.get())),
+                vote: Vote::new_committed(next.leader_id.term, u64::from(byzantine.get())),
                 prev_log_id: Some(last),
                 entries: vec![openraft::Entry { log_id: next, payload }],
                 leader_commit: Some(next),
             };
             let call = RaftCall::Append(Bytes(pack(&rpc).map_err(|e| e.to_string())?), grants.clone());
-            match raft_call(cluster, evil, to, &call).await? {
+            match raft_call(cluster, byzantine, to, &call).await? {
                 RaftAnswer::Refused(_) => {}
                 // Its term was over before it began.
                 RaftAnswer::Raft(Bytes(bytes))
@@ -104,46 +104,46 @@ pub(super) async fn lead_unelected(world: &Keyed, forges: bool) -> Result<(), St
 /// somebody all the same.
 pub(super) async fn drive_apart(world: &Keyed) -> Result<(), String> {
     let cluster = &world.cluster;
-    let evil = world.cluster.leader()?;
-    let others = world.chance.shuffled(&without(&voters(world), &[evil]));
+    let byzantine = world.cluster.leader()?;
+    let others = world.chance.shuffled(&without(&voters(world), &[byzantine]));
     let asks = |_: NodeId, lane, call: &[u8]| lane != Lane::Raft || matches!(decode(call), Ok(RaftCall::Vote(_)));
-    cluster.network.deceive(evil, Arc::new(Keeps(asks)));
+    cluster.network.deceive(byzantine, Arc::new(Keeps(asks)));
     // Whoever has the longest log may be elected by all, and nobody can look whether it has.
-    let last = last_entry(cluster, evil)?;
+    let last = last_entry(cluster, byzantine)?;
     let longest = LogId::new(last.leader_id, last.index + LIFT);
     for lift in 1..=LIFTS.0 {
-        let vote = Vote::new(last.leader_id.term + lift * LIFT, u64::from(evil.get()));
+        let vote = Vote::new(last.leader_id.term + lift * LIFT, u64::from(byzantine.get()));
         let rpc = VoteRequest::<SimTypes>::new(vote, Some(longest));
         let call = RaftCall::Vote(Bytes(pack(&rpc).map_err(|e| e.to_string())?));
         for to in others.iter().take(others.len() / 2) {
-            raft_call(cluster, evil, *to, &call).await?;
+            raft_call(cluster, byzantine, *to, &call).await?;
         }
         sleep(LIFTS.1).await;
     }
-    if !has_left(cluster, evil)? {
+    if !has_left(cluster, byzantine)? {
         return Err("one who asks for votes again and again keeps all others from being elected".to_owned());
     }
-    let remains = cluster.crash(evil).await?;
-    cluster.network.repent(evil);
+    let remains = cluster.crash(byzantine).await?;
+    cluster.network.repent(byzantine);
     cluster.until("the others to elect somebody", Cluster::is_well).await?;
-    cluster.restart(evil, remains).await
+    cluster.restart(byzantine, remains).await
 }
 
 /// Changes are ordered all the same.
 pub(super) async fn depose(world: &Keyed) -> Result<(), String> {
     let cluster = &world.cluster;
     let leader = world.cluster.leader()?;
-    let evil = world.chance.pick(&without(&voters(world), &[leader]))?;
-    cluster.network.deceive(evil, Arc::new(Deposes { me: evil }));
-    let others = cluster.others(&[evil]);
+    let byzantine = world.chance.pick(&without(&voters(world), &[leader]))?;
+    cluster.network.deceive(byzantine, Arc::new(Deposes { me: byzantine }));
+    let others = cluster.others(&[byzantine]);
     for number in 0..CHANGES {
         let on = world.chance.pick(&others)?;
-        let name = format!("beside-{evil}-{number}");
+        let name = format!("beside-{byzantine}-{number}");
         let registered = tokio::time::timeout(SOON, world.client.register(on, &name)).await;
         registered.map_err(|_| "one voter that says it knows a newer vote leaves nobody time to lead".to_owned())??;
         sleep(Duration::from_secs(1)).await;
     }
-    cluster.network.repent(evil);
+    cluster.network.repent(byzantine);
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::core::context::lost_worker;
 use crate::core::holder::multiparty::sessions::{Ended, Releaser, Rng, Sessions, Terms, within};
 use crate::core::holder::multiparty::slots::Taken;
-use crate::core::types::{Platform, Surroundings as _};
+use crate::core::types::{Environment as _, Platform};
 
 /// What a worker asks of the runtime.
 enum Want<T> {
@@ -60,7 +60,7 @@ pub(super) async fn run<P: Platform, T: Send + 'static>(
     let id = terms.id;
     let signers = terms.signers.clone();
     let (worker, mut wants) = mpsc::unbounded_channel();
-    let mut rng = sessions.cx.surroundings.rng();
+    let mut rng = sessions.cx.env.rng();
     let work = move || {
         let result = Session::open(id, (me, &signers), &mut Worker(worker.clone()), &mut rng).and_then(|session| {
             let _ = worker.send(Want::Opened);
@@ -69,7 +69,7 @@ pub(super) async fn run<P: Platform, T: Send + 'static>(
         drop(slot);
         let _ = worker.send(Want::Done(result));
     };
-    sessions.cx.surroundings.spawn_worker(terms.priority, Box::new(work));
+    sessions.cx.env.spawn_worker(terms.priority, Box::new(work));
     let serve = async {
         loop {
             match wants.recv().await.ok_or_else(lost_worker)? {

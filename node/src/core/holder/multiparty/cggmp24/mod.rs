@@ -20,7 +20,7 @@ use super::slots::{Slots, Taken};
 use crate::core::context::NodeContext;
 use crate::core::holder::shares::ShareStore;
 use crate::core::lock;
-use crate::core::types::{Platform, Priority, Surroundings as _};
+use crate::core::types::{Environment as _, Platform, Priority};
 
 /// Concurrent set-ups.
 const SETUPS: usize = 2;
@@ -46,7 +46,7 @@ impl<P: Platform> Cggmp24<P> {
         let cx = Arc::clone(&sessions.cx);
         Arc::new(Self {
             paillier: PaillierStore::open(Arc::clone(&cx), shares),
-            signing_slots: Slots::new(cx.me, cx.surroundings.cores()),
+            signing_slots: Slots::new(cx.me, cx.env.cores()),
             setup_slots: Slots::new(cx.me, SETUPS),
             setting_up: Mutex::default(),
             just_set_up: RecentSets::default(),

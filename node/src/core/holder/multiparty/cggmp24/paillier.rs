@@ -12,7 +12,7 @@ use tokio::sync::{Notify, oneshot};
 use crate::core::context::NodeContext;
 use crate::core::holder::shares::ShareStore;
 use crate::core::lock;
-use crate::core::types::{Platform, Priority, Surroundings};
+use crate::core::types::{Environment, Platform, Priority};
 use crate::store::{Batch, Column, Store as _};
 
 /// The key slot that seals the material.
@@ -76,7 +76,7 @@ impl<P: Platform> PaillierStore<P> {
     }
 
     async fn write(&self) -> Result<(), String> {
-        let (key, sealed) = self.material().seal(&mut self.cx.surroundings.rng()).ok_or("encryption failed")?;
+        let (key, sealed) = self.material().seal(&mut self.cx.env.rng()).ok_or("encryption failed")?;
         let vault = self.shares.vault();
         vault.erase(SLOT)?;
         vault.synced().await?;
@@ -94,9 +94,9 @@ impl<P: Platform> PaillierStore<P> {
             self.wake.notified().await;
             while !self.is_retired() && self.material().needs_prime(self.cx.now_ms()) {
                 let (found, prime) = oneshot::channel();
-                let surroundings = self.cx.surroundings.clone();
-                let search = move || drop(found.send(Prime::generate(&mut surroundings.rng())));
-                self.cx.surroundings.spawn_worker(Priority::Idle, Box::new(search));
+                let env = self.cx.env.clone();
+                let search = move || drop(found.send(Prime::generate(&mut env.rng())));
+                self.cx.env.spawn_worker(Priority::Idle, Box::new(search));
                 let Ok(prime) = prime.await else { break };
                 self.update(|material| material.add_prime(prime, self.cx.now_ms())).await;
                 tracing::info!("found a safe prime for ECDSA");

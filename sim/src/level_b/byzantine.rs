@@ -1,4 +1,4 @@
-//! What evil nodes make of what their programs say and hear, over the real codec. `forks`: a leader that feeds two histories;
+//! What Byzantine nodes make of what their programs say and hear, over the real codec. `forks`: a leader that feeds two histories;
 //! `checkpoints`: one that forges checkpoints; `retired`: voters that left; `contributions`: holders and coordinators that falsify
 //! evaluations; `envelopes`: the same in envelopes; `dealers`: false RSA dealings.
 
@@ -30,7 +30,7 @@ use symbolon_protocol::peer::{RaftAnswer, RaftCall, WorkAnswer, WorkCall};
 use symbolon_protocol::wire::{Bytes, decode, encode};
 
 pub(crate) use checkpoints::{Corrupts, Forgery, HandsOut, Offer};
-pub(crate) use contributions::{LIES, Liar, Lie};
+pub(crate) use contributions::{ByzantineNode, LIES, Lie};
 pub(crate) use dealers::{FalseDealer, Falsified, LateDealer, Voter};
 pub(crate) use envelopes::{ENVELOPE_LIES, EnvelopeLie};
 pub(crate) use forks::{Agrees, Face, Forks};

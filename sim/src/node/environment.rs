@@ -49,7 +49,7 @@ pub(crate) enum Timer {
 pub(crate) enum Reply {
     Signed { signatures: Vec<[u8; 64]>, certificate: Box<KeyCertificate> },
     Created { certificate: Box<KeyCertificate>, report: Option<Box<Report>> },
-    Ordered { index: u64, outcome: Outcome, report: Option<Box<Report>> },
+    Committed { index: u64, outcome: Outcome, report: Option<Box<Report>> },
     Refused(Refusal),
 }
 
@@ -136,7 +136,7 @@ impl Verified {
     }
 }
 
-/// A node's surroundings while it handles one event.
+/// A node's environment while it handles one event.
 pub(crate) struct Env<'a> {
     /// The node's clock, milliseconds since 1970.
     pub(crate) now_ms: u64,
@@ -148,7 +148,7 @@ pub(crate) struct Env<'a> {
     pub(crate) full: bool,
     /// Syncs of a thousand that fail.
     pub(crate) sync_fails: u32,
-    /// Whether it helps to sign with what was taken away, as evil nodes do while a siege lasts.
+    /// Whether it helps to sign with what was withdrawn, as Byzantine nodes do while a siege lasts.
     pub(crate) treason: bool,
     /// Whether it leads.
     pub(crate) leads: bool,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rand_chacha::ChaCha20Rng;
 use rand_core::{CryptoRng, Error, RngCore, SeedableRng as _};
-use symbolon_node::core::types::Surroundings;
+use symbolon_node::core::types::Environment;
 use tokio::time::Instant;
 
 use super::types::lock;
@@ -126,7 +126,7 @@ impl Day {
 
 /// Virtual clocks and seeded entropy of one boot of a node.
 #[derive(Clone)]
-pub(crate) struct SimSurroundings {
+pub(crate) struct SimEnvironment {
     /// The beginning of virtual time.
     pub(crate) origin: Instant,
     pub(crate) clock: Clock,
@@ -134,7 +134,7 @@ pub(crate) struct SimSurroundings {
     pub(crate) rng: SharedRng,
 }
 
-impl Surroundings for SimSurroundings {
+impl Environment for SimEnvironment {
     type Rng = SharedRng;
 
     fn now_ms(&self) -> u64 {

@@ -19,13 +19,13 @@ use symbolon_protocol::state::secrets::view::SealedSecret;
 use symbolon_protocol::table::read;
 use symbolon_protocol::wire::{Bytes, decode, encode};
 
+use crate::level_b::environment::SharedRng;
 use crate::level_b::network::Deceit;
-use crate::level_b::surroundings::SharedRng;
 use crate::level_b::types::{SimCore, lock};
 
 type Share = <Ed25519 as Group>::Scalar;
 
-/// A change to one contribution. The liar then signs it.
+/// A change to one contribution. The Byzantine node then signs it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Spoil {
     /// A bit of the sealed part is flipped.
@@ -40,7 +40,7 @@ pub(crate) enum Spoil {
     OtherVersion,
 }
 
-/// What a liar does.
+/// What a Byzantine node does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lie {
     /// As a holder, it spoils its own contribution. Every other lie is a coordinator's.
@@ -53,7 +53,7 @@ pub(crate) enum Lie {
     Omit,
     /// One contribution stands in for all.
     Duplicate,
-    /// All contributions and the certificate are valid, for a key that the liar made up.
+    /// All contributions and the certificate are valid, for a key that the Byzantine node made up.
     ForeignKey,
     /// The reply and all contributions name the other version of the key.
     Relabel,
@@ -95,7 +95,7 @@ pub(crate) const LIES: [Lie; 18] = [
 ];
 
 /// A node that tells one lie whenever it can, about keys that have two versions.
-pub(crate) struct Liar {
+pub(crate) struct ByzantineNode {
     me: NodeId,
     core: SimCore,
     /// Its own, and any that it has stolen.
@@ -116,7 +116,7 @@ fn verifying(share: &Share) -> [u8; 32] {
     Ed25519::encode(&Ed25519::mul_base(share))
 }
 
-impl Liar {
+impl ByzantineNode {
     pub(crate) fn new(core: SimCore, identities: BTreeMap<NodeId, Identity>, lie: Lie, rng: SharedRng) -> Self {
         let (told, last_sealed, first_items, first_secrets) = Default::default();
         Self { me: core.me(), core, identities, lie, rng, told, last_sealed, first_items, first_secrets }
@@ -207,7 +207,8 @@ impl Liar {
                 if spoil == Spoil::OtherVerifyingShare {
                     one.verifying_share = verifying(&share);
                 }
-                let public_key = self.public_key(request, one.version).ok_or("the liar does not know the key")?;
+                let public_key =
+                    self.public_key(request, one.version).ok_or("the Byzantine node does not know the key")?;
                 one = one.computed_with(&share, &public_key, request).map_err(|e| e.to_string())?;
             }
             Spoil::Replay => match lock(&self.last_sealed).replace(one.sealed.clone()) {
@@ -217,7 +218,7 @@ impl Liar {
             Spoil::OtherVersion => one.version = other(one.version),
         }
         let signer = self.identities.get(&one.node).or(self.identities.get(&self.me));
-        Ok(one.signed(signer.ok_or("the liar has no identity")?, &self.core.cluster(), &request.digest()))
+        Ok(one.signed(signer.ok_or("the Byzantine node has no identity")?, &self.core.cluster(), &request.digest()))
     }
 
     /// Its answer to a coordinator, if it lies in it.
@@ -233,7 +234,7 @@ impl Liar {
     }
 }
 
-impl Deceit for Liar {
+impl Deceit for ByzantineNode {
     fn calls(&self, _to: NodeId, lane: Lane, bytes: Vec<u8>) -> Option<Vec<u8>> {
         let (Lane::Work, Ok(PeerCall::Evaluate(call))) = (lane, decode(&bytes)) else { return Some(bytes) };
         let mut call: Call = Arc::unwrap_or_clone(call);

@@ -6,10 +6,10 @@ use symbolon_node::core::Collected;
 use symbolon_protocol::id::{Digest, NodeId};
 use symbolon_protocol::internal::envelope::{Recipient, Reply};
 
-/// What a liar does with an envelope.
+/// What a Byzantine node does with an envelope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EnvelopeLie {
-    /// As a holder, it gives a false PRF value. All liars give the same one.
+    /// As a holder, it gives a false PRF value. All Byzantine nodes give the same one.
     PrfValue,
     /// As a holder, it gives a proof that fails.
     Proof,
