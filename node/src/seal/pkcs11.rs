@@ -110,9 +110,7 @@ impl Pkcs11 {
         let failed = |why: String| format!("cannot load the PKCS#11 module {}: {why}", show_path(&self.module));
         let path = self.module.canonicalize().map_err(|error| failed(error.to_string()))?;
         // The configuration belongs to the node's user, who must not get root to run a library of theirs.
-        let is_roots =
-            |found: std::fs::Metadata| found.uid() == 0 && (found.mode() & 0o022 == 0 || found.mode() & 0o1000 != 0);
-        if nix::unistd::getuid().is_root() && !path.ancestors().all(|part| part.metadata().is_ok_and(is_roots)) {
+        if nix::unistd::getuid().is_root() && !path.ancestors().all(is_controlled_by_root) {
             return Err(failed("this command runs as root, and others can change that file".to_owned()));
         }
         let module = Module::new(path).map_err(|error| failed(describe(&error)))?;
@@ -185,7 +183,12 @@ impl Pkcs11 {
     }
 }
 
-/// The crate's own text for a return value is a paragraph.
+/// Whether root owns a file or directory, and it is either sticky or not writable by group and others.
+fn is_controlled_by_root(path: &Path) -> bool {
+    path.metadata().is_ok_and(|found| found.uid() == 0 && (found.mode() & 0o022 == 0 || found.mode() & 0o1000 != 0))
+}
+
+/// Describes a PKCS#11 error in one line. The `cryptoki` crate's own text for a return value is a paragraph.
 fn describe(error: &Error) -> String {
     match error {
         Error::Pkcs11(value, function) => format!("C_{function:?} returned {value:?}"),

@@ -153,7 +153,8 @@ impl Receiver {
     /// If that is not the proxy's URL.
     pub fn through(self, proxy: &str) -> Result<Self, ReceiverError> {
         let wrong = || "a proxy is given as http://HOST:PORT, without a name or password".to_owned();
-        let proxy = Self::parse_with(proxy, || Err(wrong()), true).ok().filter(|proxy| proxy.path == "/");
+        let allow_http = true;
+        let proxy = Self::parse_with(proxy, || Err(wrong()), allow_http).ok().filter(|proxy| proxy.path == "/");
         let proxy = proxy.ok_or_else(|| ReceiverError::Invalid(wrong()))?;
         Ok(Self { proxy: self.tls.is_some().then_some(proxy.address), ..self })
     }

@@ -70,7 +70,25 @@ impl Admitted {
     }
 }
 
-/// The refusal of a read by a node that could not catch up first.
+/// Whether a repeated request, whose outcome is already recorded, may take another log entry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Repeat {
+    /// The client is still authorised, so the request may be proposed again.
+    MayPropose,
+    /// The client is no longer authorised, and is only told the recorded outcome.
+    OutcomeOnly,
+}
+
+/// Checks that a request arrived through the kind of call that serves its action.
+fn check_path(verified: &VerifiedRequest<Command>, path: Path) -> Result<(), Refusal> {
+    if verified.body().action.path() == path {
+        return Ok(());
+    }
+    let message = format!("`{}` does not go this way", verified.body().action.name());
+    Err(Refusal::new(ErrorCode::InvalidArgument, message))
+}
+
+/// Marks the refusal of a read as coming from a node that could not catch up first.
 pub(super) fn marked_stale(refusal: Refusal) -> Refusal {
     refusal.with(STALE, Detail::Number(1))
 }
@@ -97,22 +115,19 @@ impl<P: Platform> Admission<P> {
         freshness: Freshness,
     ) -> Result<Admitted, Refusal> {
         let verified = request.verify_command(&self.cx.cluster)?;
-        if verified.body().action.path() != path {
-            let message = format!("`{}` does not go this way", verified.body().action.name());
-            return Err(Refusal::new(ErrorCode::InvalidArgument, message));
-        }
-        self.cx.check_time(&verified).map_err(|refusal| self.replica.explain(refusal))?;
-        // Otherwise a withdrawal that the log is bound to refuse would be announced, and suspend the key meanwhile.
-        if path == Path::Ordered && !is_correction(&self.cx.tables(), verified.body()).or_stop(&self.cx)? {
-            let state_ms = self.replica.clocks()?.state_ms.max(verified.body().not_before_ms);
-            verified.check_time(state_ms)?;
-        }
+        check_path(&verified, path)?;
+        self.check_validity_period(&verified, path)?;
         let stale = match self.cx.client(&verified)? {
             Some(_) => path == Path::Read && !self.replica.catch_up_for_read(CATCH_UP_TIMEOUT).await,
             None => !self.replica.catch_up_for_unknown_client(CATCH_UP_TIMEOUT).await,
         };
         if let Freshness::Current { proved } = freshness {
-            self.check_current(stale, proved).map_err(marked_stale)?;
+            if stale {
+                return Err(marked_stale(self.not_caught_up()));
+            }
+            if let Some((index, leaf)) = proved {
+                self.check_has_entry(index, leaf).map_err(marked_stale)?;
+            }
         }
         let index = self.replica.applied_index().filter(|_| path == Path::Read && !stale);
         let Some(client) = self.cx.client(&verified)? else {
@@ -132,20 +147,33 @@ impl<P: Platform> Admission<P> {
         Ok(Admitted { request: verified, client, index })
     }
 
-    fn check_current(&self, stale: bool, proved: Option<(u64, Digest)>) -> Result<(), Refusal> {
-        let not_fresh = |message: String| Err(Refusal::new(ErrorCode::NotFresh, message));
-        match proved {
-            _ if stale && self.replica.live_leader().is_none() => Err(self.replica.no_quorum()),
-            _ if stale => not_fresh("this node could not catch up with the leader".to_owned()),
-            Some((index, leaf))
-                if read(&self.cx.tables(), &schema::tree(0, index)).or_stop(&self.cx)? != Some(leaf) =>
-            {
-                not_fresh(format!(
-                    "this node's history lacks entry {index}, which a majority has proved to this client"
-                ))
-            }
-            _ => Ok(()),
+    /// Checks a request's validity period against this node's clock and, if it is to be committed, against state time.
+    fn check_validity_period(&self, verified: &VerifiedRequest<Command>, path: Path) -> Result<(), Refusal> {
+        self.cx.check_time(verified).map_err(|refusal| self.replica.explain(refusal))?;
+        // Otherwise a withdrawal that the log is bound to refuse would be announced, and suspend the key meanwhile.
+        if path == Path::Ordered && !is_correction(&self.cx.tables(), verified.body()).or_stop(&self.cx)? {
+            let state_ms = self.replica.clocks()?.state_ms.max(verified.body().not_before_ms);
+            verified.check_time(state_ms)?;
         }
+        Ok(())
+    }
+
+    /// The refusal of a read that needs current state, by a node that could not catch up.
+    fn not_caught_up(&self) -> Refusal {
+        match self.replica.live_leader() {
+            None => self.replica.no_quorum(),
+            Some(_) => Refusal::new(ErrorCode::NotFresh, "this node could not catch up with the leader"),
+        }
+    }
+
+    /// Checks that the local history has an entry which a majority has proved to the client. A Byzantine leader could
+    /// otherwise hide that entry from this node.
+    fn check_has_entry(&self, index: u64, leaf: Digest) -> Result<(), Refusal> {
+        if read(&self.cx.tables(), &schema::tree(0, index)).or_stop(&self.cx)? == Some(leaf) {
+            return Ok(());
+        }
+        let message = format!("this node's history lacks entry {index}, which a majority has proved to this client");
+        Err(Refusal::new(ErrorCode::NotFresh, message))
     }
 
     /// Keeps unauthorised requests out of the permanent log, and records their refusal in the usage log instead. `from`
@@ -176,16 +204,15 @@ impl<P: Platform> Admission<P> {
         self.charge(verified)
     }
 
-    /// Admits a request that has its outcome, and returns whether it may take another log entry. Its client may have lost
-    /// its permission meanwhile, and is still told the outcome.
+    /// Admits a repeated request whose outcome is already recorded. Its client may have lost its permission meanwhile, and is still told the outcome.
     pub(super) fn admit_repeat(
         &self,
         request: &SignedRequest,
         verified: &VerifiedRequest<Command>,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<Repeat, Refusal> {
         self.cx.check_time(verified)?;
         self.charge(verified)?;
-        Ok(self.check_proposal(request, verified).is_ok())
+        Ok(if self.check_proposal(request, verified).is_ok() { Repeat::MayPropose } else { Repeat::OutcomeOnly })
     }
 
     fn charge(&self, verified: &VerifiedRequest<Command>) -> Result<(), Refusal> {

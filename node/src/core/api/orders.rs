@@ -18,7 +18,7 @@ use symbolon_protocol::state::degraded;
 use symbolon_protocol::state::view::{self, KeyView, VersionView};
 use symbolon_protocol::table::read;
 
-use super::admission::{Admission, CATCH_UP_TIMEOUT, Freshness};
+use super::admission::{Admission, CATCH_UP_TIMEOUT, Freshness, Repeat};
 use super::refusals::RefusalMessages;
 use crate::core::consensus::barrier::CommitReply;
 use crate::core::consensus::raft_state::RequestName;
@@ -118,9 +118,9 @@ impl<P: Platform> Committer<P> {
         verified: &VerifiedRequest<Command>,
         outcome: &Outcome,
     ) -> Result<(), Refusal> {
-        let may_log =
+        let repeat =
             self.admission.admit_repeat(request, verified).map_err(|refusal| Certainty::Unknown.mark(refusal))?;
-        if may_log && !matches!(outcome, Outcome::Refused(_)) && self.placed(request, outcome)?.is_none() {
+        if repeat == Repeat::MayPropose && !matches!(outcome, Outcome::Refused(_)) && self.placed(request, outcome)?.is_none() {
             let _ = self.replica.propose(&Payload::Request(request.clone()), COMMIT_TIMEOUT).await;
         }
         Ok(())

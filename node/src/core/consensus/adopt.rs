@@ -305,10 +305,6 @@ fn examine<S: Store>(
 /// membership is refused too, because its authorisation cannot be checked.
 fn check_entry(entry: &RaftEntry, applied: u64, term: &mut u64, latest: u64) -> Result<(), String> {
     let entry_term = entry.log_id.committed_leader_id().term;
-    let is_complete = |membership: &Membership<u64, EmptyNode>| {
-        let nodes: BTreeSet<u64> = membership.nodes().map(|(id, _)| *id).collect();
-        membership.voter_ids().all(|id| nodes.contains(&id)) && membership.voter_ids().next().is_some()
-    };
     let fits = match &entry.payload {
         EntryPayload::Membership(membership) => is_complete(membership) && entry.log_id.index < applied,
         _ => true,
@@ -319,6 +315,12 @@ fn check_entry(entry: &RaftEntry, applied: u64, term: &mut u64, latest: u64) -> 
     }
     *term = entry_term.max(*term);
     Ok(())
+}
+
+/// Whether a Raft membership has at least one voter, and lists every voter among its nodes.
+fn is_complete(membership: &Membership<u64, EmptyNode>) -> bool {
+    let nodes: BTreeSet<u64> = membership.nodes().map(|(id, _)| *id).collect();
+    membership.voter_ids().all(|id| nodes.contains(&id)) && membership.voter_ids().next().is_some()
 }
 
 /// Whether the local log extends one that ends at `last`. Other nodes may rely on those entries.

@@ -24,7 +24,7 @@ use symbolon_protocol::state::proposals::ProposalRecord;
 use symbolon_protocol::state::view::KeyView;
 use symbolon_protocol::table::{StoreFault, read};
 
-use super::lease::LeaseKeeper;
+use super::lease::{LeaseKeeper, Suspension};
 use super::members::Members;
 use super::peers::Peers;
 use super::positions::{Positions, has_majority};
@@ -88,7 +88,7 @@ impl<P: Platform> Barriers<P> {
     /// Suspends the permission that a request withdraws, here and on all peers, before the request is committed.
     pub(crate) fn announce(self: &Arc<Self>, request: &SignedRequest) {
         // An invalid request is refused when it is proposed.
-        if !matches!(self.lease.suspend(request), Ok(true)) {
+        if !matches!(self.lease.suspend(request), Ok(Suspension::Suspended)) {
             return;
         }
         for node in self.members.others() {

@@ -54,16 +54,30 @@ struct PeerPosition {
 }
 symbolon_protocol::wire_struct!(PeerPosition { counter, entries });
 
+/// How soon a peer's newer position must be stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Urgency {
+    /// At once, because a barrier relies on the position.
+    Immediate,
+    /// At most once per [`RECORD_INTERVAL_MS`].
+    Throttled,
+}
+
+/// Whether `boot` is older than `seen`, or reuses its counter with other random bytes.
+fn is_rollback(boot: BootId, seen: BootId) -> bool {
+    boot.counter <= seen.counter && boot != seen
+}
+
 /// The last stored position of each peer, and when it was stored.
 #[derive(Debug, Default)]
 pub(super) struct PositionThrottle(Mutex<BTreeMap<NodeId, (u64, u64)>>);
 
 impl PositionThrottle {
-    fn is_due(&self, node: NodeId, entries: u64, now: u64, urgent: bool) -> bool {
+    fn is_due(&self, node: NodeId, entries: u64, now: u64, urgency: Urgency) -> bool {
         let mut last = lock(&self.0);
-        let known = last.get(&node);
-        let due = known
-            .is_none_or(|(noted, at)| entries > *noted && (urgent || now.saturating_sub(*at) >= RECORD_INTERVAL_MS));
+        let due = last.get(&node).is_none_or(|(noted, at)| {
+            entries > *noted && (urgency == Urgency::Immediate || now.saturating_sub(*at) >= RECORD_INTERVAL_MS)
+        });
         if due {
             last.insert(node, (entries, now));
         }
@@ -135,11 +149,11 @@ impl<S: Store> PeerBoots<S> {
         &self,
         position: &Position,
         throttle: &PositionThrottle,
-        (now, urgent): (u64, bool),
+        now: u64, urgency: Urgency,
     ) -> Result<bool, StoreFault> {
         let peer = position.node;
         let entries = position.applied.saturating_add(1);
-        if !throttle.is_due(peer, entries, now, urgent)
+        if !throttle.is_due(peer, entries, now, urgency)
             || self.position(peer)?.is_some_and(|stored| stored.entries >= entries)
         {
             return Ok(false);
@@ -178,7 +192,12 @@ impl<S: Store> PeerBoots<S> {
         self.store.read(Column::Private, &schema::peer_position(peer))
     }
 
-    /// `refused` is the boot that caused a quarantine which need not be permanent.
+    /// The boot for which a peer was quarantined, unless the quarantine is permanent.
+    fn refused_boot(&self, peer: NodeId) -> Result<Option<BootId>, StoreFault> {
+        self.store.read(Column::Private, &schema::refused_boot(peer))
+    }
+
+    /// Durably stores a peer's record. `refused` is the boot that caused a quarantine which need not be permanent.
     async fn save(&self, peer: NodeId, boot: PeerBoot, refused: Option<BootId>) -> Result<(), StoreFault> {
         let mut batch = Batch::default();
         batch.put(Column::Private, schema::peer_boot(peer), encode(&boot));
@@ -207,8 +226,7 @@ impl<S: Store> PeerBoots<S> {
         arrival: Arrival,
         catch_up: impl Future<Output = bool>,
     ) -> Result<(), StoreFault> {
-        let refused_boot = || self.store.read::<BootId>(Column::Private, &schema::refused_boot(peer));
-        let (Some(refused), Some(known)) = (refused_boot()?, self.known(peer)?) else { return Ok(()) };
+        let (Some(refused), Some(known)) = (self.refused_boot(peer)?, self.known(peer)?) else { return Ok(()) };
         let Arrival { boot, lineage, .. } = arrival;
         let accepted_entries = lineage.entries_after(known.highest);
         if lineage.entries_after(refused).is_some() {
@@ -222,7 +240,7 @@ impl<S: Store> PeerBoots<S> {
         let is_intact = boot.counter > known.highest.counter
             && accepted_entries.is_some_and(|entries| entries >= signed)
             && !self.is_rolled_back(peer, &arrival, known.highest)?;
-        if is_intact && catch_up.await && refused_boot()? == Some(refused) {
+        if is_intact && catch_up.await && self.refused_boot(peer)? == Some(refused) {
             self.save(peer, PeerBoot { highest: boot, quarantined: false }, None).await?;
             tracing::info!(%peer, counter = boot.counter, "peer readmitted: it restarted with its intact store");
         }
@@ -233,8 +251,7 @@ impl<S: Store> PeerBoots<S> {
         let known = self.known(peer)?;
         let Arrival { boot, entries, .. } = arrival;
         let highest = known.map_or(boot, |known| known.highest);
-        let is_rollback_of = |other: BootId| boot.counter <= other.counter && boot != other;
-        let is_rolled_back = before.is_some_and(is_rollback_of) || self.is_rolled_back(peer, &arrival, highest)?;
+        let is_rolled_back = before.is_some_and(|before| is_rollback(boot, before)) || self.is_rolled_back(peer, &arrival, highest)?;
         let was_quarantined = known.is_some_and(|known| known.quarantined);
 
         if is_rolled_back && !was_quarantined {
@@ -245,7 +262,7 @@ impl<S: Store> PeerBoots<S> {
                 "peer quarantined: it restarted with an older or empty store, or is running twice"
             );
         }
-        if is_rolled_back || is_rollback_of(highest) || was_quarantined {
+        if is_rolled_back || is_rollback(boot, highest) || was_quarantined {
             let message = format!(
                 "the store of node {peer} is older than one that it showed before (boot {} with {entries} entries after \
                  boot {}), or it runs twice",
@@ -285,7 +302,7 @@ mod tests {
         let throttle = PositionThrottle::default();
         let greet = async |counter, entries| boots.dialled_us(node(2), arrival(counter, entries)).await.is_ok();
         assert!(greet(3, 10).await);
-        assert!(boots.note(&position(3, 99), &throttle, (0, false)).unwrap());
+        assert!(boots.note(&position(3, 99), &throttle, 0, Urgency::Throttled).unwrap());
         assert!(greet(3, 10).await, "the same boot began before it signed that");
         assert!(greet(4, 100).await, "nothing is lost");
         assert!(!greet(5, 99).await, "an image from before");
@@ -310,7 +327,7 @@ mod tests {
         let first = arrival(1, 0);
         let second = restart(first, 10, 1);
         assert!(dial(&boots, first).await && dial(&boots, second).await);
-        boots.note(&position(2, 99), &PositionThrottle::default(), (0, true)).unwrap();
+        boots.note(&position(2, 99), &PositionThrottle::default(), 0, Urgency::Immediate).unwrap();
         (boots, first, second)
     }
 
@@ -361,15 +378,14 @@ mod tests {
     fn recording_positions_is_throttled() {
         let boots = PeerBoots::new(MemoryStore::default());
         let throttle = PositionThrottle::default();
-        let note = |applied, now, urgent| boots.note(&position(3, applied), &throttle, (now, urgent)).unwrap();
-        assert!(note(5, 0, false));
-        assert!(
-            !note(6, RECORD_INTERVAL_MS - 1, false) && note(7, RECORD_INTERVAL_MS - 1, true),
-            "unless something depends on it"
-        );
-        assert!(!note(7, 5 * RECORD_INTERVAL_MS, true) && !note(6, 5 * RECORD_INTERVAL_MS, true), "nothing new");
-        assert!(note(8, 5 * RECORD_INTERVAL_MS, false));
+        let note = |applied, now, urgency| boots.note(&position(3, applied), &throttle, now, urgency).unwrap();
+        assert!(note(5, 0, Urgency::Throttled));
+        assert!(!note(6, RECORD_INTERVAL_MS - 1, Urgency::Throttled));
+        assert!(note(7, RECORD_INTERVAL_MS - 1, Urgency::Immediate), "unless something depends on it");
+        let later = 5 * RECORD_INTERVAL_MS;
+        assert!(!note(7, later, Urgency::Immediate) && !note(6, later, Urgency::Immediate), "nothing new");
+        assert!(note(8, later, Urgency::Throttled));
         let restarted = PositionThrottle::default();
-        assert!(!boots.note(&position(3, 8), &restarted, (0, true)).unwrap(), "it is known from an earlier start");
+        assert!(!boots.note(&position(3, 8), &restarted, 0, Urgency::Immediate).unwrap(), "it is known from an earlier start");
     }
 }

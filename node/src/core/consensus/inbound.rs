@@ -62,49 +62,20 @@ impl<P: Platform> RaftInbound<P> {
     }
 
     pub(crate) async fn handle(&self, from: NodeId, call: &[u8]) -> Result<RaftAnswer, Refusal> {
-        let malformed = |error: std::io::Error| Refusal::new(ErrorCode::InvalidArgument, format!("malformed: {error}"));
         match decode::<RaftCall>(call)? {
             RaftCall::Append(Bytes(bytes), grants) => {
                 self.append(from, unpack(&bytes).map_err(malformed)?, &grants).await
             }
-            RaftCall::Vote(Bytes(bytes)) => {
-                let mut rpc: VoteRequest<P::Raft> = unpack(&bytes).map_err(malformed)?;
-                self.validate(from, |validator| validator.check_vote(from, &rpc))?;
-                self.check_progress(from, &rpc.vote)?;
-                rpc.leadership_transfer = self.replica.is_successor(from);
-                let vote = rpc.vote;
-                let answer = self.replica.raft().vote(rpc).await.map_err(stopped)?;
-                let bytes = pack(&answer).map_err(malformed)?;
-                if !answer.vote_granted {
-                    return Ok(RaftAnswer::Raft(Bytes(bytes)));
-                }
-                lock(&self.stalls).voted(vote.leader_id.voted_for, self.cx.boot_ms());
-                // Raft has synced the vote by now.
-                Ok(self.with_grant(bytes, &vote, from))
-            }
-            RaftCall::PreVote(Bytes(bytes)) => {
-                let rpc: VoteRequest<P::Raft> = unpack(&bytes).map_err(malformed)?;
-                self.validate(from, |validator| validator.check_vote(from, &rpc))?;
-                self.check_progress(from, &rpc.vote)?;
-                let answer = self.replica.raft().pre_vote(rpc).await.map_err(stopped)?;
-                Ok(RaftAnswer::Raft(Bytes(pack(&answer).map_err(malformed)?)))
-            }
+            RaftCall::Vote(Bytes(bytes)) => self.vote(from, unpack(&bytes).map_err(malformed)?).await,
+            RaftCall::PreVote(Bytes(bytes)) => self.pre_vote(from, unpack(&bytes).map_err(malformed)?).await,
             RaftCall::SnapshotBegin { meta, head, signatures, grants } => {
                 let (vote, snapshot): (RaftVote, Snapshot) = unpack(&meta.0).map_err(malformed)?;
                 // The membership decides whose signatures count, and this node may have missed its last change.
                 self.reconfiguration.learn(from, head.membership).await?;
                 if self.snapshots.has_applied(&head)? {
-                    // The reply was lost, or the log got there first: tell the leader to continue.
-                    self.validate(from, |validator| validator.check_sender(from, &vote))?;
-                    let answer: SnapshotResponse<P::Raft> = SnapshotResponse::new(self.replica.metrics(|m| m.vote));
-                    return Ok(RaftAnswer::Raft(Bytes(pack(&answer).map_err(malformed)?)));
+                    return self.skip_snapshot(from, &vote);
                 }
-                self.validate(from, |validator| validator.check_snapshot(from, &vote, &snapshot))?;
-                self.check_elected(from, &vote, &grants).await?;
-                if self.replica.metrics(|m| vote < m.vote) {
-                    // A deposed leader would only occupy the one incoming slot. Raft informs it when it appends.
-                    return Err(Refusal::new(ErrorCode::WrongState, "a checkpoint of a leader whose time is over"));
-                }
+                self.check_snapshot_offer(from, &vote, &snapshot, &grants).await?;
                 self.snapshots.begin((from, vote, snapshot), head, &signatures)
             }
             RaftCall::SnapshotChunk { index, number, pairs } => self.snapshots.chunk(from, index, number, &pairs),
@@ -126,6 +97,54 @@ impl<P: Platform> RaftInbound<P> {
             return Err(Refusal::new(ErrorCode::WrongState, format!("node {from} may not transfer leadership now")));
         }
         self.replica.raft().handle_transfer_leader(request).await.map_err(stopped)?.or_refuse(ErrorCode::WrongState)
+    }
+
+    /// Passes a validated vote request to Raft, and signs the vote if it is granted.
+    async fn vote(&self, from: NodeId, mut rpc: VoteRequest<P::Raft>) -> Result<RaftAnswer, Refusal> {
+        self.validate(from, |validator| validator.check_vote(from, &rpc))?;
+        self.check_progress(from, &rpc.vote)?;
+        rpc.leadership_transfer = self.replica.is_successor(from);
+        let vote = rpc.vote;
+        let answer = self.replica.raft().vote(rpc).await.map_err(stopped)?;
+        let bytes = pack(&answer).map_err(malformed)?;
+        if !answer.vote_granted {
+            return Ok(RaftAnswer::Raft(Bytes(bytes)));
+        }
+        lock(&self.stalls).voted(vote.leader_id.voted_for, self.cx.boot_ms());
+        // Raft has synced the vote by now.
+        Ok(self.with_grant(bytes, &vote, from))
+    }
+
+    async fn pre_vote(&self, from: NodeId, rpc: VoteRequest<P::Raft>) -> Result<RaftAnswer, Refusal> {
+        self.validate(from, |validator| validator.check_vote(from, &rpc))?;
+        self.check_progress(from, &rpc.vote)?;
+        let answer = self.replica.raft().pre_vote(rpc).await.map_err(stopped)?;
+        Ok(RaftAnswer::Raft(Bytes(pack(&answer).map_err(malformed)?)))
+    }
+
+    /// Tells the leader to continue after a snapshot whose state this node already has: either an earlier reply was
+    /// lost, or the log got there first.
+    fn skip_snapshot(&self, from: NodeId, vote: &RaftVote) -> Result<RaftAnswer, Refusal> {
+        self.validate(from, |validator| validator.check_sender(from, vote))?;
+        let answer: SnapshotResponse<P::Raft> = SnapshotResponse::new(self.replica.metrics(|m| m.vote));
+        Ok(RaftAnswer::Raft(Bytes(pack(&answer).map_err(malformed)?)))
+    }
+
+    /// Checks that an offered snapshot fits the local log, and comes from an elected leader that is not deposed.
+    async fn check_snapshot_offer(
+        &self,
+        from: NodeId,
+        vote: &RaftVote,
+        snapshot: &Snapshot,
+        grants: &Grants,
+    ) -> Result<(), Refusal> {
+        self.validate(from, |validator| validator.check_snapshot(from, vote, snapshot))?;
+        self.check_elected(from, vote, grants).await?;
+        if self.replica.metrics(|m| *vote < m.vote) {
+            // A deposed leader would only occupy the one incoming slot. Raft informs it when it appends.
+            return Err(Refusal::new(ErrorCode::WrongState, "a checkpoint of a leader whose time is over"));
+        }
+        Ok(())
     }
 
     async fn append(
@@ -225,6 +244,10 @@ impl<P: Platform> RaftInbound<P> {
         }
         Ok(())
     }
+}
+
+fn malformed(error: std::io::Error) -> Refusal {
+    Refusal::new(ErrorCode::InvalidArgument, format!("malformed: {error}"))
 }
 
 fn stopped(error: impl std::fmt::Display) -> Refusal {

@@ -24,7 +24,7 @@ use symbolon_protocol::wire::{decode, encode};
 use tokio::sync::{Notify, watch};
 
 use super::adopt::read_adoption;
-use super::boots::{PeerBoots, PositionThrottle};
+use super::boots::{PeerBoots, PositionThrottle, Urgency};
 use super::election::Voters;
 use super::members::Members;
 use super::peers::Peers;
@@ -43,6 +43,15 @@ const RENEWAL_TIMEOUT: Duration = Duration::from_millis(1_200);
 const MIN_PERIOD: Duration = Duration::from_millis(limits::LEASE_PERIOD_MIN_MS);
 /// The staleness bound of a node that holds no share.
 const NO_KEY: u64 = u64::MAX;
+
+/// The effect on this node of a withdrawal that is announced before it is committed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Suspension {
+    /// The permission is suspended until the request is applied locally or expires.
+    Suspended,
+    /// The request withdraws nothing that is in use.
+    NotNeeded,
+}
 
 /// Drives this node's [`Lease`], and tracks withdrawals that are not applied yet.
 pub(crate) struct LeaseKeeper<P: Platform> {
@@ -115,7 +124,7 @@ impl<P: Platform> LeaseKeeper<P> {
     pub(super) async fn record_position(self: &Arc<Self>, signed: &SignedPosition) -> Option<bool> {
         let trusted = self.with_lease(|lease, _| Ok(lease.compare_one(signed)))?;
         if trusted && signed.position.node != self.cx.me {
-            self.boots.note(&signed.position, &self.throttle, (self.cx.boot_ms(), true)).or_stop(&self.cx).ok()?;
+            self.boots.note(&signed.position, &self.throttle, self.cx.boot_ms(), Urgency::Immediate).or_stop(&self.cx).ok()?;
             self.cx.store.sync().await.or_stop(&self.cx).ok()?;
         }
         Some(trusted)
@@ -258,19 +267,18 @@ impl<P: Platform> LeaseKeeper<P> {
     }
 
     /// Verifies an uncommitted withdrawal and suspends the permission until the request is applied locally or expires.
-    /// False if it withdraws nothing that is in use.
-    pub(crate) fn suspend(&self, request: &SignedRequest) -> Result<bool, Refusal> {
+    pub(crate) fn suspend(&self, request: &SignedRequest) -> Result<Suspension, Refusal> {
         let tables = self.cx.tables();
         let now_ms = self.cx.now_ms();
         let checked = Subject::withdrawn_by(&tables, &self.cx.cluster, now_ms, request).or_stop(&self.cx)?;
-        let Some((verified, subject)) = checked? else { return Ok(false) };
+        let Some((verified, subject)) = checked? else { return Ok(Suspension::NotNeeded) };
         let mut withdrawn = lock(&self.withdrawn);
         withdrawn.note(&verified, subject);
         // It may have been applied already.
         let body = verified.body();
         let noted = |client: &PublicKey, id: &RequestId| (*client, *id) == (body.client, body.request_id);
         withdrawn.settle(&tables, now_ms, noted).or_stop(&self.cx)?;
-        Ok(true)
+        Ok(Suspension::Suspended)
     }
 
     /// Nodes whose history differs from this node's, each with an index at which it does.
@@ -353,7 +361,7 @@ impl<P: Platform> LeaseKeeper<P> {
             Ok((lease.highest(from), notices))
         });
         let Some(highest) = highest.flatten() else { return };
-        if let Ok(true) = self.boots.note(&highest, &self.throttle, (self.cx.boot_ms(), false)).or_stop(&self.cx) {
+        if let Ok(true) = self.boots.note(&highest, &self.throttle, self.cx.boot_ms(), Urgency::Throttled).or_stop(&self.cx) {
             self.sync_soon();
         }
     }

@@ -48,6 +48,27 @@ pub(super) fn has_majority(sets: &[BTreeSet<NodeId>], has_confirmed: impl Fn(&No
     sets.iter().any(|voters| voters.iter().filter(|node| has_confirmed(node)).count() >= majority(voters.len()))
 }
 
+/// The condition under which signed positions prove that an entry was applied.
+struct Quorum<'a> {
+    /// The index of the entry.
+    index: u64,
+    /// The voter sets, of which any one must have a confirming majority.
+    sets: &'a [BTreeSet<NodeId>],
+    /// The voters whose positions do not count.
+    equivocators: BTreeSet<NodeId>,
+}
+
+impl Quorum<'_> {
+    fn counts(&self, SignedPosition { position, .. }: &SignedPosition) -> bool {
+        position.applied >= self.index && !self.equivocators.contains(&position.node)
+    }
+
+    fn is_reached(&self, latest: &Latest) -> bool {
+        has_majority(self.sets, |node| latest.get(node).is_some_and(|signed| self.counts(signed)))
+    }
+}
+
+/// Collects the voters' signed positions for barriers and for proofs of commits.
 pub(super) struct Positions<P: Platform> {
     cx: Arc<NodeContext<P>>,
     members: Arc<Members<P>>,
@@ -78,18 +99,15 @@ impl<P: Platform> Positions<P> {
         index: u64,
         sets: &[BTreeSet<NodeId>],
     ) -> Option<Vec<SignedPosition>> {
-        let equivocators = self.lease.equivocators();
-        let confirms =
-            |signed: &SignedPosition| signed.position.applied >= index && !equivocators.contains(&signed.position.node);
-        let is_majority = |latest: &Latest| has_majority(sets, |node| latest.get(node).is_some_and(confirms));
+        let quorum = Quorum { index, sets, equivocators: self.lease.equivocators() };
         let retry_delay = self.cx.round_trips.extend(RETRY_DELAY, 2);
         let collect = async {
             let mut latest = self.latest.subscribe();
-            while !is_majority(&latest.borrow()) {
+            while !quorum.is_reached(&latest.borrow()) {
                 self.poll_voters(index, sets, retry_delay).await;
-                let _ = P::timeout(retry_delay, async { latest.wait_for(is_majority).await.is_ok() }).await;
+                let _ = P::timeout(retry_delay, async { latest.wait_for(|all| quorum.is_reached(all)).await.is_ok() }).await;
             }
-            self.latest.borrow().values().copied().filter(confirms).collect()
+            self.latest.borrow().values().copied().filter(|signed| quorum.counts(signed)).collect()
         };
         P::timeout(self.cx.round_trips.extend(Duration::from_millis(limits::BARRIER_MS), 2), collect).await.ok()
     }

@@ -89,6 +89,24 @@ fn uncommitted_if_newer(vote: RaftVote, asked: &RaftVote) -> RaftVote {
     if vote > *asked { RaftVote { committed: false, ..vote } } else { vote }
 }
 
+/// Whether an honest follower could give this reply to an append.
+fn is_plausible_reply<C: NodeTypes>(rpc: &AppendEntriesRequest<C>, answer: &AppendEntriesResponse<C>) -> bool {
+    match answer {
+        AppendEntriesResponse::Success | AppendEntriesResponse::HigherVote(_) => true,
+        AppendEntriesResponse::PartialSuccess(matched) => {
+            matched.is_some_and(|id| rpc.prev_log_id == Some(id) || rpc.entries.iter().any(|entry| entry.log_id == id))
+        }
+        AppendEntriesResponse::Conflict => rpc.prev_log_id.is_some(),
+    }
+}
+
+/// Whether a peer's reply carried its valid signature on this node's ballot.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Grant {
+    Verified,
+    Absent,
+}
+
 /// The Raft client for one peer.
 #[derive(Clone)]
 pub struct RaftPeer<T, S> {
@@ -125,16 +143,17 @@ impl<T: Transport, S: Store> RaftPeer<T, S> {
         request: &Q,
         term: u64,
         timeout: Duration,
-    ) -> Result<(A, bool), Unreachable<C>> {
+    ) -> Result<(A, Grant), Unreachable<C>> {
         let call = wrap(Bytes(pack(request).map_err(failed)?));
-        let (bytes, granted) = match self.exchange::<C>(call, timeout).await? {
-            RaftAnswer::Raft(bytes) => (bytes, false),
+        let (bytes, grant) = match self.exchange::<C>(call, timeout).await? {
+            RaftAnswer::Raft(bytes) => (bytes, Grant::Absent),
             RaftAnswer::Granted(bytes, grant) => {
-                (bytes, self.target.is_some_and(|target| self.network.elections.add_grant(target, term, grant)))
+                let verifies = self.target.is_some_and(|target| self.network.elections.add_grant(target, term, grant));
+                (bytes, if verifies { Grant::Verified } else { Grant::Absent })
             }
             _ => return Err(failed("an answer to another question")),
         };
-        Ok((unpack(&bytes.0).map_err(failed)?, granted))
+        Ok((unpack(&bytes.0).map_err(failed)?, grant))
     }
 
     /// Whether the peer acknowledged an entry in this term.
@@ -227,14 +246,10 @@ impl<C: NodeTypes, T: Transport, S: Store> RaftNetworkV2<C> for RaftPeer<T, S> {
         // Read before the call: an acknowledgement of a concurrent append may be later than this reply.
         let prev_acknowledged = rpc.prev_log_id.is_some_and(|id| self.has_acknowledged(term, id));
         let (mut answer, _) = self.request::<C, _, _>(call, &rpc, term, timeout).await?;
-        let sent = |id: &RaftLogId| rpc.prev_log_id == Some(*id) || rpc.entries.iter().any(|entry| entry.log_id == *id);
-        let plausible = match &answer {
-            AppendEntriesResponse::Success | AppendEntriesResponse::HigherVote(_) => true,
-            AppendEntriesResponse::PartialSuccess(matched) => matched.as_ref().is_some_and(sent),
-            AppendEntriesResponse::Conflict => rpc.prev_log_id.is_some(),
-        };
+        if !is_plausible_reply(&rpc, &answer) {
+            return Err(implausible::<C>().into());
+        }
         match answer {
-            _ if !plausible => return Err(implausible::<C>().into()),
             AppendEntriesResponse::HigherVote(ref mut vote) => {
                 let accepted =
                     self.network.accepted_vote(self.target, *vote, &rpc.vote).ok_or_else(implausible::<C>)?;
@@ -270,11 +285,11 @@ impl<C: NodeTypes, T: Transport, S: Store> RaftNetworkV2<C> for RaftPeer<T, S> {
         // No voter takes a candidate's word for a transfer of leadership. Each has ended the lease when the leader told it.
         rpc.leadership_transfer = false;
         let term = rpc.vote.leader_id.term;
-        let (answer, granted): (VoteResponse<C>, _) =
+        let (answer, grant): (VoteResponse<C>, _) =
             self.request::<C, _, _>(RaftCall::Vote, &rpc, term, option.hard_ttl()).await?;
         // A vote without a grant is useless as proof of election.
-        let vote =
-            self.network.accepted_vote(self.target, answer.vote, &rpc.vote).filter(|_| granted || !answer.vote_granted);
+        let is_usable = grant == Grant::Verified || !answer.vote_granted;
+        let vote = self.network.accepted_vote(self.target, answer.vote, &rpc.vote).filter(|_| is_usable);
         Ok(VoteResponse { vote: vote.ok_or_else(implausible::<C>)?, ..answer })
     }
 

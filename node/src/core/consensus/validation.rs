@@ -158,9 +158,17 @@ impl Validator {
             }
             self.check_applied(entry.log_id, &log_id_at)?;
         }
+        self.truncate_unacceptable(rpc)
+    }
+
+    /// Truncates an append before its first unacceptable entry, and then returns the last log id that remains. An
+    /// append that begins with such an entry is rejected.
+    fn truncate_unacceptable<C: NodeTypes>(
+        &self,
+        rpc: &mut AppendEntriesRequest<C>,
+    ) -> Result<Option<RaftLogId>, Rejection> {
         // An applied entry was acceptable when it arrived, even if a later membership change has made it invalid.
-        let was_applied = |entry: &RaftEntry| self.applied.is_some_and(|applied| entry.log_id.index <= applied.index);
-        let good = rpc.entries.iter().take_while(|entry| was_applied(entry) || self.is_acceptable(entry)).count();
+        let good = rpc.entries.iter().take_while(|entry| self.was_applied(entry) || self.is_acceptable(entry)).count();
         if let (0, Some(next)) = (good, rpc.entries.first()) {
             let what = format!("entry {} has no right to be there, or its time is too far ahead", next.log_id.index);
             return Err(refused(match &next.payload {
@@ -189,6 +197,12 @@ impl Validator {
         }
     }
 
+    fn was_applied(&self, entry: &RaftEntry) -> bool {
+        self.applied.is_some_and(|applied| entry.log_id.index <= applied.index)
+    }
+
+    /// Whether a new entry may enter the log: a payload must decode, fit the size limit and not be dated too far
+    /// ahead, and a membership must be authorised.
     fn is_acceptable(&self, entry: &RaftEntry) -> bool {
         match &entry.payload {
             EntryPayload::Blank => true,

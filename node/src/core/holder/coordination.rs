@@ -49,6 +49,24 @@ pub(super) fn backoff(refusal: &Refusal, retries: u32) -> Option<Duration> {
     }
 }
 
+/// Whether a refusal with this code may be due only to entries that this node has yet to apply.
+const fn may_be_outdated(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::UnknownClient
+            | ErrorCode::PermissionDenied
+            | ErrorCode::NotFound
+            | ErrorCode::WrongState
+            | ErrorCode::SecondFactorNeeded
+            | ErrorCode::ApprovalNeeded
+            | ErrorCode::PayloadRefused
+            // The request may need a state version that this node has yet to apply.
+            | ErrorCode::InvalidArgument
+            | ErrorCode::Unsupported
+    )
+}
+
+/// The state and steps that the coordinators of all schemes share.
 pub(super) struct Coordination<P: Platform> {
     cx: Arc<NodeContext<P>>,
     members: Arc<Members<P>>,
@@ -75,20 +93,7 @@ impl<P: Platform> Coordination<P> {
         decide: impl Fn() -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
         match decide() {
-            Err(Refusal {
-                code:
-                    ErrorCode::UnknownClient
-                    | ErrorCode::PermissionDenied
-                    | ErrorCode::NotFound
-                    | ErrorCode::WrongState
-                    | ErrorCode::SecondFactorNeeded
-                    | ErrorCode::ApprovalNeeded
-                    | ErrorCode::PayloadRefused
-                    // The request may need a state version that this node has yet to apply.
-                    | ErrorCode::InvalidArgument
-                    | ErrorCode::Unsupported,
-                ..
-            }) => {
+            Err(refusal) if may_be_outdated(refusal.code) => {
                 let current = match self.cx.client(request)? {
                     Some(_) => self.replica.catch_up(CATCH_UP).await,
                     None => self.replica.catch_up_for_unknown_client(CATCH_UP).await,
@@ -105,13 +110,15 @@ impl<P: Platform> Coordination<P> {
         request: &VerifiedRequest,
         messages: &[Bytes],
     ) -> Result<Arc<Standing>, Refusal> {
+        self.authorise(request, || self.decide_signing(request, messages)).await
+    }
+
+    /// Decides on a signing request from the local state as it is, and returns its authorisation context.
+    fn decide_signing(&self, request: &VerifiedRequest, messages: &[Bytes]) -> Result<Arc<Standing>, Refusal> {
         let Signer { gate, host, .. } = &*self.signer;
-        let decide = || {
-            let auth_context = gate.standing(host, request)?;
-            auth_context.allows_messages(gate.clocks(host)?, request, messages)?;
-            Ok(auth_context)
-        };
-        self.authorise(request, decide).await
+        let auth_context = gate.standing(host, request)?;
+        auth_context.allows_messages(gate.clocks(host)?, request, messages)?;
+        Ok(auth_context)
     }
 
     /// Gives an authorised request for signatures its serials, if its key has a use limit.

@@ -84,13 +84,9 @@ impl<P: Platform> SnapshotTransfer<P> {
         let offer = (from, vote, snapshot);
         let now_ms = self.cx.now_ms();
         let incoming = Incoming::begin((&self.cx.cluster, &voters), offer, head, &signatures, now_ms)?;
-        let is_recent = |other: &Incoming| now_ms.saturating_sub(other.progress_ms) < IDLE_TIMEOUT_MS;
-        let holds_slot = |other: &Incoming| {
-            other.is_installing || (other.from != from && other.vote >= incoming.vote && is_recent(other))
-        };
         // Held until the slot is cleared, so that no installation starts in between.
         let mut slot = lock(&self.incoming);
-        if slot.as_ref().is_some_and(holds_slot) {
+        if slot.as_ref().is_some_and(|running| keeps_slot(running, &incoming, now_ms)) {
             return Err(Refusal::new(ErrorCode::Overloaded, "another checkpoint is coming in"));
         }
         self.store.clear_incoming().or_stop(&self.cx)?;
@@ -200,6 +196,13 @@ impl<P: Platform> SnapshotTransfer<P> {
     fn is_trusted_voter(&self, node: NodeId) -> bool {
         self.members.is_voter(node) && !self.lease.equivocators().contains(&node)
     }
+}
+
+/// Whether a running transfer keeps the incoming slot against a new offer. It does while it is being installed, or
+/// while it makes progress and the offer comes from another node without a newer vote.
+fn keeps_slot(running: &Incoming, offer: &Incoming, now_ms: u64) -> bool {
+    let is_active = now_ms.saturating_sub(running.progress_ms) < IDLE_TIMEOUT_MS;
+    running.is_installing || (running.from != offer.from && running.vote >= offer.vote && is_active)
 }
 
 /// Checks that a snapshot's Raft membership, which is unsigned, is allowed by its signed state.

@@ -134,16 +134,7 @@ impl<P: Platform> Evaluations<P> {
         }
         // The same for all, so that keys with the same holders ask the same ones.
         let random = self.random();
-        let attempt = |job: &Job| {
-            // A refusal is final only after catching up, and the serial numbers of a use limit may take an entry in the log.
-            let auth_context = self.decide(&job.caller.request).ok()?;
-            // If this node would wait for a lease, so would the holders.
-            self.signer.host.lease.await_fresh(job.caller.request.verified()).now_or_never()?;
-            let has_serials = auth_context.limits(job.caller.request.operation()).uses.is_some();
-            let may_wait = has_serials || job.delivery == Delivery::FromEveryone;
-            (!may_wait).then(|| self.attempt(job, auth_context.core(), &serials::Claim::default(), random))
-        };
-        let attempts = jobs.iter().map(attempt).collect();
+        let attempts = jobs.iter().map(|job| self.immediate_attempt(job, random)).collect();
         let Collected { results, replies } = self.collect_all(offer, attempts).await;
         let results = results.into_iter().map(|result| match result? {
             // What is not the caller's fault may be that of another request in the envelope.
@@ -153,7 +144,18 @@ impl<P: Platform> Evaluations<P> {
         Collected { results: results.collect(), replies }
     }
 
-    /// One attempt for the only request of an envelope, which is never deferred.
+    /// Authorises one request of an envelope and plans its attempt. Returns `None` to defer a request that would wait.
+    fn immediate_attempt(&self, job: &Job, random: [u8; 16]) -> Option<Attempt> {
+        // A refusal is final only after catching up, and the serial numbers of a use limit may take a log entry.
+        let auth_context = self.decide(&job.caller.request).ok()?;
+        // If this node would wait for a lease, so would the holders.
+        self.signer.host.lease.await_fresh(job.caller.request.verified()).now_or_never()?;
+        let has_serials = auth_context.limits(job.caller.request.operation()).uses.is_some();
+        let may_wait = has_serials || job.delivery == Delivery::FromEveryone;
+        (!may_wait).then(|| self.attempt(job, auth_context.core(), &serials::Claim::default(), random))
+    }
+
+    /// Makes one attempt for the only request of an envelope, which is never deferred.
     async fn collect_alone(&self, offer: &Arc<Offer>, attempt: Attempt) -> Result<(Served, Vec<Reply>), Refusal> {
         let Collected { mut results, replies } = self.collect_all(offer, vec![Some(attempt)]).await;
         Ok((results.pop().flatten().ok_or_else(stalled)??, replies))

@@ -52,6 +52,16 @@ const FAILURES_UNTIL_REPORTED: u32 = 6;
 /// A peer, on the curve of one suite.
 type Partner = (KeySuite, NodeId);
 
+/// This node's role in a pairwise set-up.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    /// This node begins the set-up, and invites the peer.
+    Initiator,
+    /// This node joins at the peer's invitation.
+    Responder,
+}
+
+/// This node's pairwise set-ups, and its bans of peers that failed a check.
 pub(super) struct PairSetups<P: Platform> {
     cx: Arc<NodeContext<P>>,
     members: Arc<Members<P>>,
@@ -208,7 +218,7 @@ impl<P: Platform> PairSetups<P> {
                 && let Some(curve) = self.curve_with(partner)?
                 && pair.begin()
             {
-                P::spawn(Arc::clone(self).set_up(partner, curve, true));
+                P::spawn(Arc::clone(self).set_up(partner, curve, Role::Initiator));
             }
         }
         Ok(())
@@ -233,13 +243,13 @@ impl<P: Platform> PairSetups<P> {
             return Err(Refusal::new(ErrorCode::Overloaded, "it has had too many invitations from this node"));
         }
         if pair.begin() {
-            P::spawn(Arc::clone(self).set_up(partner, curve, false));
+            P::spawn(Arc::clone(self).set_up(partner, curve, Role::Responder));
         }
         Ok(())
     }
 
-    /// Runs one set-up. The node that `invites` also asks the peer to join it.
-    async fn set_up(self: Arc<Self>, partner @ (suite, peer): Partner, curve: EcdsaCurve, invites: bool) {
+    /// Runs one set-up with a peer, and records its result.
+    async fn set_up(self: Arc<Self>, partner @ (suite, peer): Partner, curve: EcdsaCurve, role: Role) {
         let signers = Vec::from_iter(BTreeSet::from([self.cx.me, peer]));
         // The same for both nodes, so that they meet if both begin at once.
         let id = tagged_hash("symbolon/multiparty/pair/v1", &encode(&(self.cx.cluster, (suite, signers.clone()))));
@@ -248,7 +258,7 @@ impl<P: Platform> PairSetups<P> {
         let terms = Terms { id, signers, priority: Priority::Low, timeout, round_timeout: timeout, quota };
         let attempt = async {
             // First, because the peer would take the messages of an attempt that ended halfway for those of the next one.
-            if invites {
+            if role == Role::Initiator {
                 self.invite(partner).await?;
             }
             self.sessions.run(&terms, &no_release, move |seat, _| set_up_pair(seat, curve)).await.result

@@ -53,6 +53,15 @@ pub(super) struct Terms {
     pub(super) quota: usize,
 }
 
+/// Whether a message is sent again to a party that does not know its session.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Resend {
+    /// For a short while, because the party may not have opened the session yet.
+    UntilOpened,
+    /// Never, because every party has opened the session before.
+    Never,
+}
+
 /// How a session ended.
 pub(super) struct Ended<T> {
     pub(super) result: Result<T, Refusal>,
@@ -122,11 +131,11 @@ impl<P: Platform> Sessions<P> {
         link.end(result)
     }
 
-    /// Tells the other parties not to wait for this node. `patiently`, if they may not have opened the session yet.
-    pub(super) fn abort(self: &Arc<Self>, id: Digest, signers: &[NodeId], patiently: bool) {
+    /// Tells the other parties not to wait for this node.
+    pub(super) fn abort(self: &Arc<Self>, id: Digest, signers: &[NodeId], resend: Resend) {
         for to in signers.iter().copied().take(limits::ROSTER_NODES).filter(|node| *node != self.cx.me) {
             let this = Arc::clone(self);
-            P::spawn(async move { drop(this.send(id, (to, Bytes(Vec::new())), patiently).await) });
+            P::spawn(async move { drop(this.send(id, (to, Bytes(Vec::new())), resend).await) });
         }
     }
 
@@ -139,7 +148,7 @@ impl<P: Platform> Sessions<P> {
         self.cx.compute(priority, move || work(&mut rng)).await?
     }
 
-    async fn send(&self, session: Digest, (to, body): Received, patiently: bool) -> Result<(), Refusal> {
+    async fn send(&self, session: Digest, (to, body): Received, resend: Resend) -> Result<(), Refusal> {
         let call = encode(&PeerCall::Session(Message { session, body }));
         let mut pause = RETRY;
         let mut waited = Duration::ZERO;
@@ -147,7 +156,7 @@ impl<P: Platform> Sessions<P> {
             match self.peers.call_encoded(to, call.clone(), DELIVERY).await.map_err(aborted)? {
                 Answer::Taken => return Ok(()),
                 Answer::Refused(refusal)
-                    if refusal.code == ErrorCode::NotFound && patiently && waited < DELIVERY / 2 => {}
+                    if refusal.code == ErrorCode::NotFound && resend == Resend::UntilOpened && waited < DELIVERY / 2 => {}
                 _ => return Err(aborted(format_args!("node {to} does not take part"))),
             }
             P::sleep(pause).await;
@@ -214,8 +223,8 @@ impl<'a, P: Platform> Link<'a, P> {
     pub(super) fn send(&self, messages: Messages) -> impl Future<Output = Result<(), Refusal>> + use<'a, P> {
         let sessions = self.sessions;
         let id = self.terms.id;
-        let patiently = !self.is_opened;
-        let sends = Vec::from_iter(messages.into_iter().map(|message| sessions.send(id, message, patiently)));
+        let resend = if self.is_opened { Resend::Never } else { Resend::UntilOpened };
+        let sends = Vec::from_iter(messages.into_iter().map(|message| sessions.send(id, message, resend)));
         try_join_all(sends).map(|sent| sent.map(drop))
     }
 
@@ -232,7 +241,7 @@ impl<'a, P: Platform> Link<'a, P> {
     /// Closes the session, and tells the others if it failed.
     pub(super) fn end<T>(self, result: Result<T, Refusal>) -> Ended<T> {
         if result.is_err() && self.is_opened {
-            self.sessions.abort(self.terms.id, &self.terms.signers, false);
+            self.sessions.abort(self.terms.id, &self.terms.signers, Resend::Never);
         }
         Ended { result, was_opened: self.is_opened }
     }

@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 use super::cggmp24::Cggmp24;
 use super::pairs::PairSetups;
 use super::recent::Failures;
-use super::sessions::{Sessions, Terms, no_release};
+use super::sessions::{Resend, Sessions, Terms, no_release};
 use super::slots::{Slots, Taken};
 use super::wear::Wear;
 use crate::core::consensus::{Consensus, Replica};
@@ -156,7 +156,7 @@ impl<P: Platform> MultipartySigner<P> {
         host.lease.await_fresh(&caller.request).await;
         let core = multiparty::authorise((self.cx.me, gate, host), &caller, &call).inspect_err(|_| {
             if let Some((signers, _)) = call.task.signing().filter(|(signers, _)| signers.is_sorted_by(|a, b| a < b)) {
-                self.sessions.abort(call.session_id(caller.coordinator), signers, true);
+                self.sessions.abort(call.session_id(caller.coordinator), signers, Resend::UntilOpened);
             }
         })?;
         let protocol = self.protocol_of(core.key.suite())?;
@@ -190,7 +190,7 @@ impl<P: Platform> MultipartySigner<P> {
         let job = RsaJob::new(core, &caller.request, messages)?;
         let id = call.session_id(caller.coordinator);
         let is_limited = gate.standing(host, &caller.request)?.limits().uses.is_some();
-        let leave = |_: &Refusal| self.sessions.abort(id, if is_limited { signers } else { &[] }, true);
+        let leave = |_: &Refusal| self.sessions.abort(id, if is_limited { signers } else { &[] }, Resend::UntilOpened);
         let slots = self.rsa_slots.take(caller.coordinator, job.cost()).inspect_err(leave)?;
         let share = host.shares.read(core).inspect_err(leave)?;
         let release = |contribution| {
@@ -274,7 +274,7 @@ impl<P: Platform> MultipartySigner<P> {
         let (signers, messages) = call.task.signing().ok_or_else(|| aborted("there is nothing to sign"))?;
         let id = call.session_id(caller.coordinator);
         let prepared = self.prepare_session(protocol, (caller, &call.task), core);
-        let (slots, signer) = prepared.inspect_err(|_| self.sessions.abort(id, signers, true))?;
+        let (slots, signer) = prepared.inspect_err(|_| self.sessions.abort(id, signers, Resend::UntilOpened))?;
         let is_recorded = AtomicBool::new(false);
         let release = |contribution| {
             if is_recorded.swap(true, Ordering::Relaxed) {
