@@ -224,7 +224,7 @@ async fn handshake(
     let tls = timeout(deadline, acceptor.accept(tcp)).await??;
     let (_, session) = tls.get_ref();
     if session.alpn_protocol() != Some(ALPN_H2) {
-        return Err(io::Error::other("the other side does not ask for h2"));
+        return Err(io::Error::other("the client did not negotiate HTTP/2 (h2)"));
     }
     let peer = session.peer_certificates().map(tls::peer_key).transpose().map_err(io::Error::other)?;
     Ok((tls, peer))

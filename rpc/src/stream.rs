@@ -52,7 +52,7 @@ where
     F: Future<Output = Result<SignReply, Status>> + Send + 'static,
 {
     let info = request.extensions().get::<PeerInfo>().cloned();
-    let PeerInfo { permits, account, .. } = info.ok_or_else(|| Status::internal("a connection that nobody accepted"))?;
+    let PeerInfo { permits, account, .. } = info.ok_or_else(|| Status::internal("the connection has no peer information"))?;
     let sign = move |call| metered(&account, sign(call));
     Ok(Response::new(replies(request.into_inner(), permits, sign)))
 }
@@ -111,7 +111,7 @@ async fn work<F>(
         let ready = ready.clone();
         working.spawn(async move {
             let result =
-                signed.await.unwrap_or_else(|_| Err(Status::deadline_exceeded("the time of the request is over")));
+                signed.await.unwrap_or_else(|_| Err(Status::deadline_exceeded("the request timed out")));
             // Somebody who went away does not need to know.
             let _ = ready.send((Ok(NumberedReply::new(number, result)), permit));
         });

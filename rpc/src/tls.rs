@@ -198,7 +198,7 @@ impl fmt::Debug for PinnedKeys {
 
 /// Never reached, since no configuration offers TLS 1.2.
 fn no_tls12() -> rustls::Error {
-    rustls::Error::General("TLS 1.2 is not spoken here".to_owned())
+    rustls::Error::General("TLS 1.2 is not supported".to_owned())
 }
 
 impl ServerCertVerifier for PinnedKeys {
@@ -275,7 +275,7 @@ fn ed25519_only() -> Result<WebPkiSupportedAlgorithms, TlsError> {
             [(SignatureScheme::ED25519, all)] => Some(WebPkiSupportedAlgorithms { all, mapping: one }),
             _ => None,
         })
-        .ok_or_else(|| rustls::Error::General("the TLS library knows no Ed25519".to_owned()).into())
+        .ok_or_else(|| rustls::Error::General("the TLS library does not support Ed25519".to_owned()).into())
 }
 
 fn provider(groups: &[&'static dyn SupportedKxGroup]) -> Result<Arc<CryptoProvider>, TlsError> {

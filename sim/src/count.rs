@@ -80,7 +80,7 @@ pub mod situation {
         ERASED = "share erased for a destruction";
         ORPHAN = "orphaned share erased";
         ROTATED = "rotation finished";
-        ORDERED_TWICE = "request ordered twice";
+        ORDERED_TWICE = "request committed twice";
         MOVED = "redistribution committed";
         RESHARED = "roster or threshold changed";
         MOVED_AGAIN = "redistribution tried again";
@@ -101,9 +101,9 @@ pub mod situation {
         POSITION_SYNCED = "crash between sync and position";
         OLD_SHOWN = "old head shown to a victim";
         NOTICE_REFUSED = "notice of a withdrawal refused";
-        ENFORCED_CRASH = "right gone as far as crashes go";
-        ENFORCED_BYZANTINE = "right gone though one may lie";
-        NOT_ENFORCED = "withdrawal ordered only";
+        ENFORCED_CRASH = "withdrawal enforced against crashes";
+        ENFORCED_BYZANTINE = "withdrawal enforced against a Byzantine voter";
+        NOT_ENFORCED = "withdrawal committed only";
         WAITED_OUT = "barrier waited for a holder's lease to end";
         SLOW_CLOCK = "barrier waited for a slower clock";
     }

@@ -76,7 +76,7 @@ const PROMISES: &[Promise] = &[
     model("Raft leader: what is reported as gone is gone though the voters changed", voters::old_forgotten),
     bug("Raft leader: a head is signed only from what is durable", Bug::SignBeforeSync),
     bug("Raft leader: a head is signed only once the own log is applied", Bug::AnswerUnapplied),
-    bug("Raft leader: a voter with two histories counts for nothing", Bug::LiarCounts),
+    bug("Raft leader: an equivocating voter counts for nothing", Bug::LiarCounts),
     bug("coordinator: every share is decided by the holder's own state", Bug::StalePermit),
     bug("coordinator: a share leaves only while the right is still there", Bug::PermitOnce),
     bug("coordinator: no share of a key past its date", Bug::NoDates),

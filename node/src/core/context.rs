@@ -161,7 +161,7 @@ impl<P: Platform> NodeContext<P> {
                 return Ok(value);
             }
             while self.revisions.of(Some(key)) == seen {
-                applied.changed().await.map_err(|_| Refusal::new(ErrorCode::Unreachable, "the node stops"))?;
+                applied.changed().await.map_err(|_| Refusal::new(ErrorCode::Unreachable, "the node is stopping"))?;
             }
         }
     }

@@ -49,7 +49,7 @@ pub fn hello(cluster: &ClusterId, arrival: Arrival) -> PeerHello {
 /// [`Refusal`] when it is of another cluster or speaks no common version.
 pub fn check_hello(cluster: &ClusterId, theirs: &PeerHello) -> Result<Arrival, Refusal> {
     if theirs.cluster_id.as_ref() != cluster.as_bytes() {
-        return Err(Refusal::new(ErrorCode::WrongCluster, "the peer is of another cluster"));
+        return Err(Refusal::new(ErrorCode::WrongCluster, "the peer belongs to another cluster"));
     }
     if negotiate(theirs.oldest, theirs.newest).is_none() {
         let message = format!(

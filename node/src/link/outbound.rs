@@ -138,7 +138,7 @@ impl Transport for Links {
                 stream.calls.try_send(Call { payload, answer }).map_err(|_| LinkError(format!("node {to} is overloaded")))
             }
             Some(_) => Err(LinkError(format!("node {to} is not connected"))),
-            None => Err(LinkError(format!("node {to} is no peer"))),
+            None => Err(LinkError(format!("node {to} is not a peer"))),
         };
         async move {
             sent?;

@@ -532,5 +532,5 @@ impl fmt::Debug for SlotFile {
 
 /// The generation after `generation`.
 fn next(generation: u64) -> Result<u64, SealError> {
-    generation.checked_add(1).ok_or(SealError::Bug { what: "a generation counter is at its end" })
+    generation.checked_add(1).ok_or(SealError::Bug { what: "a generation counter has overflowed" })
 }

@@ -200,7 +200,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> ClientService<C, T, S
     fn turn_away(&self) -> Status {
         self.core.counters().turned_away.fetch_add(1, Ordering::Relaxed);
         let message =
-            "this node works on as many requests as it may, or as it may for one client, or on this one already";
+            "this node has too many requests in flight, in total or from this client, or is already handling this one";
         to_status(&Refusal::new(ErrorCode::Overloaded, message))
     }
 
@@ -237,13 +237,13 @@ fn account_of<T>(request: &Request<T>) -> Account {
 fn take_request(call: Call) -> Result<SignedRequest, Status> {
     let bad = |what: &str| to_status(&Refusal::new(ErrorCode::InvalidArgument, what));
     if call.signatures.len() > limits::REQUEST_SIGNATURES {
-        return Err(bad("too many signatures beside the request"));
+        return Err(bad("the request carries too many signatures"));
     }
     let mut signatures = Vec::new();
     for signature in call.signatures {
         let role =
             u8::try_from(signature.role).ok().and_then(|role| SignatureRole::from_parts(role, &signature.touch).ok());
-        let Some(role) = role else { return Err(bad("a signature in a role that does not exist")) };
+        let Some(role) = role else { return Err(bad("a signature has an unknown role")) };
         let signer = signature.signer.as_ref().try_into().ok().and_then(|key| PublicKey::from_bytes(key).ok());
         let bytes: Option<[u8; 64]> = signature.signature.as_ref().try_into().ok();
         let (Some(signer), Some(bytes)) = (signer, bytes) else { return Err(bad("a signature is malformed")) };

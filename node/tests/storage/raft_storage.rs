@@ -146,7 +146,7 @@ async fn a_start_with_the_log_behind_the_state_builds_a_real_snapshot() {
 async fn three_cases_need_a_snapshot_that_cannot_exist() {
     // One wants a snapshot at index 0. The other purges entries that were never applied; Raft purges only behind a snapshot.
     for refused in [run(Cases::snapshot_meta).await, run(Cases::get_initial_state_log_ids).await] {
-        assert!(refused.as_ref().is_err_and(|why| why.contains("has been made yet")), "{refused:?}");
+        assert!(refused.as_ref().is_err_and(|why| why.contains("has been built yet")), "{refused:?}");
     }
     // The leader's half passes. The follower is then handed the snapshot without its chunks.
     let why = Cases::transfer_snapshot(&REAL).await.unwrap_err().to_string();

@@ -236,7 +236,7 @@ impl Receiver {
             return self.send_over(stream, request, limit).await;
         };
         let stream = dial(proxy.clone()).await.map_err(|error| format!("the proxy cannot be reached: {error}"))?;
-        let tunnel = self.tunnel(stream).await.map_err(|why| format!("the proxy opens no tunnel: {why}"))?;
+        let tunnel = self.tunnel(stream).await.map_err(|why| format!("the proxy did not open a tunnel: {why}"))?;
         self.send_over(tunnel, request, limit).await
     }
 
@@ -277,7 +277,7 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let (mut sender, connection) =
-        http1::handshake(TokioIo::new(stream)).await.map_err(|error| format!("no HTTP: {error}"))?;
+        http1::handshake(TokioIo::new(stream)).await.map_err(|error| format!("the HTTP handshake failed: {error}"))?;
     // It moves the bytes, and ends with the runtime or the task that is dropped here.
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(connection);

@@ -70,7 +70,7 @@ impl Gone {
         if !of_client && !rotated && !self.versions.contains(&(*key, *version)) {
             return Ok(());
         }
-        let what = if of_client { "a client that is removed" } else { "a version that was taken away" };
+        let what = if of_client { "a client that is removed" } else { "a version that was withdrawn" };
         Err(safety(REVOCATION_FINAL, format!("node {node} contributed for {what}: key {key}, version {version}")))
     }
 }

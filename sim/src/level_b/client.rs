@@ -349,7 +349,7 @@ impl Client {
 
     /// The same with a request that is there already.
     pub(crate) async fn withdraw_by(&self, on: NodeId, request: &SignedRequest) -> Result<Checked, String> {
-        let what = "taking a right away";
+        let what = "a withdrawal";
         let followed = self.followed();
         let begun = Instant::now();
         loop {

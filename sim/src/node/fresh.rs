@@ -124,7 +124,7 @@ impl Node {
                 }
                 let record = (Column::Private, private::equivocation(node), Some(encode(&*proof)));
                 self.persist(env, vec![record], true)?;
-                env.saw(Seen::Blamed { culprits: vec![node], what: "it signed two histories".to_owned() });
+                env.saw(Seen::Blamed { culprits: vec![node], what: "it equivocated".to_owned() });
                 env.saw(Seen::Equivocates(node));
                 if env.has(Bug::LiarCounts) {
                     self.keeper.lease = Lease::new(self.me, self.cluster, []);

@@ -124,7 +124,7 @@ impl Host for View<'_> {
             Body::Evaluate(body) => self.node.withholds(body, self.env.now_ms),
         };
         if !self.env.treason && withholds {
-            return Err(Refusal::new(ErrorCode::NotFresh, "a request that takes this right away is on its way"));
+            return Err(Refusal::new(ErrorCode::NotFresh, "the withdrawal of this permission is pending"));
         }
         Ok(())
     }

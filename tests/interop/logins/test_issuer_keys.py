@@ -169,7 +169,7 @@ def test_keys_and_reviews_go_through_a_proxy(add_role, configured, tmp_path):
 
         assert_down(f'proxy = "{proxy.url}"', "TLS: invalid peer certificate")
         proxy.port_behind = None
-        assert_down(way, "the proxy opens no tunnel: status 403")
+        assert_down(way, "the proxy did not open a tunnel: status 403")
         assert len(issuer.paths) == 3
 
 

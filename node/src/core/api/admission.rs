@@ -84,7 +84,7 @@ fn check_path(verified: &VerifiedRequest<Command>, path: Path) -> Result<(), Ref
     if verified.body().action.path() == path {
         return Ok(());
     }
-    let message = format!("`{}` does not go this way", verified.body().action.name());
+    let message = format!("`{}` cannot be sent through this call", verified.body().action.name());
     Err(Refusal::new(ErrorCode::InvalidArgument, message))
 }
 

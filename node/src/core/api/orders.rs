@@ -212,7 +212,7 @@ impl<P: Platform> Committer<P> {
     async fn await_certificate(&self, key: KeyId, version: KeyVersion) -> Result<KeyView, Refusal> {
         let certified = self.cx.watch_key(key, self.replica.watch_applied(), || self.certified(key, version));
         P::timeout(DKG_TIMEOUT, certified).await.map_err(|_| {
-            let message = "the generation still runs; `symbolon key show KEY` tells how far it is";
+            let message = "key generation is still running; `symbolon key show KEY` shows its progress";
             Refusal::new(ErrorCode::DeadlineExceeded, message)
         })?
     }

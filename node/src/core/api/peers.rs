@@ -128,7 +128,7 @@ impl<P: Platform> PeerRouter<P> {
 
     async fn answer_raft(&self, from: NodeId, call: &[u8]) -> Result<RaftAnswer, Refusal> {
         if !self.members.is_admitted() {
-            return Err(Refusal::new(ErrorCode::Quarantined, "this store has no start certificate: it takes no part"));
+            return Err(Refusal::new(ErrorCode::Quarantined, "this store has no start certificate: it does not take part in Raft"));
         }
         self.peers.check_not_rolled_back(from)?;
         lock(&self.limiter).charge((from, Lane::Raft), self.cx.boot_ms(), limits::PEER_CALLS)?;
@@ -190,7 +190,7 @@ impl<P: Platform> PeerRouter<P> {
             WorkCall::Start(start) => self.bootstrap.accept_certificate(&start).await.map(|_| WorkAnswer::Taken),
             WorkCall::StartCertificate => match self.members.start_certificate().or_stop(&self.cx)? {
                 Some(certificate) => Ok(WorkAnswer::Start(certificate)),
-                None => Err(Refusal::new(ErrorCode::NotFound, "no certificate is known here")),
+                None => Err(Refusal::new(ErrorCode::NotFound, "this node has no start certificate")),
             },
             WorkCall::Propose(payload) => {
                 Box::pin(self.proposals.check(from, &payload)).await?;
@@ -199,14 +199,14 @@ impl<P: Platform> PeerRouter<P> {
             }
             WorkCall::ReadIndex => Ok(WorkAnswer::ReadIndex(self.replica.read_index().await?)),
             WorkCall::Generate(_) if size > MAX_DKG_CALL_BYTES => {
-                Err(Refusal::new(ErrorCode::TooLarge, "a message of a generation is larger than any can be"))
+                Err(Refusal::new(ErrorCode::TooLarge, "a key generation message exceeds the size limit"))
             }
             WorkCall::Generate(message) => {
                 self.attempts.deliver(Message::generate(from, message));
                 Ok(WorkAnswer::Taken)
             }
             WorkCall::Subshare(_) if size > MAX_SUBSHARE_CALL_BYTES => {
-                Err(Refusal::new(ErrorCode::TooLarge, "a subshare is larger than any can be"))
+                Err(Refusal::new(ErrorCode::TooLarge, "a subshare exceeds the size limit"))
             }
             WorkCall::Subshare(message) => {
                 self.attempts.deliver(Message::subshare(from, message));

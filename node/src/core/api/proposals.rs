@@ -52,7 +52,7 @@ impl<P: Platform> Proposals<P> {
                 self.admission.admit_proposal(from, request, &verified).await
             }
             Payload::Start(certificate) => Ok(certificate.check(&self.cx.genesis)?),
-            Payload::Tick => Err(Refusal::new(ErrorCode::PermissionDenied, "only a leader orders a tick")),
+            Payload::Tick => Err(Refusal::new(ErrorCode::PermissionDenied, "only the leader may propose a tick")),
             Payload::Generate(vote) => self.check_vote(vote),
             Payload::Endorse(endorsement) => self.check_endorsement(endorsement),
             // Otherwise a peer could replay another node's old reports.
@@ -61,7 +61,7 @@ impl<P: Platform> Proposals<P> {
             | Payload::Need(Need { node, .. })
                 if *node != from =>
             {
-                let message = "a node says for itself what it activated, erased and lacks";
+                let message = "a node may report only its own activations, erasures and missing shares";
                 Err(Refusal::new(ErrorCode::PermissionDenied, message))
             }
             Payload::Deal(_)
@@ -87,7 +87,7 @@ impl<P: Platform> Proposals<P> {
         if is_new && seen == Some(support.boot) {
             return Ok(());
         }
-        let message = "a word on known rules that was said before, or of a boot that nobody met";
+        let message = "the announced state version is already recorded, or names a boot that this node has not seen";
         Err(Refusal::new(ErrorCode::WrongState, message))
     }
 
@@ -98,23 +98,26 @@ impl<P: Platform> Proposals<P> {
         };
         match read::<OperationRecord>(&self.cx.tables(), &replicated::operation(&operation)).or_stop(&self.cx)? {
             Some(running) if running.ready.get(&vote.node()).is_some_and(|stored| stored.is_of(vote)) => {
-                Err(Refusal::new(ErrorCode::WrongState, "a vote that the log has"))
+                Err(Refusal::new(ErrorCode::WrongState, "this vote is already in the log"))
             }
             Some(running) => vote.verify(&running.ceremony, |node| self.members.key_of(node)),
-            None => Err(Refusal::new(ErrorCode::WrongState, "a vote for an attempt that does not run")),
+            None => Err(Refusal::new(ErrorCode::WrongState, "the vote is for an attempt that is not running")),
         }
     }
 
     /// Accepts only an outstanding endorsement from a node that has not equivocated.
     fn check_endorsement(&self, endorsement: &Endorsement) -> Result<(), Refusal> {
         if self.lease.equivocators().contains(&endorsement.node) {
-            let message = format!("node {} signed two histories: its word proves no change", endorsement.node);
+            let message = format!(
+                "node {} equivocated (it signed two histories that conflict), so it cannot endorse a membership change",
+                endorsement.node
+            );
             return Err(Refusal::new(ErrorCode::PeerMisbehaved, message));
         }
         let owed = links::owed_endorsements(&self.cx.tables(), endorsement.node).or_stop(&self.cx)?;
         if owed.iter().any(|(version, _)| *version == endorsement.version) {
             return Ok(());
         }
-        Err(Refusal::new(ErrorCode::WrongState, "an endorsement that nobody waits for"))
+        Err(Refusal::new(ErrorCode::WrongState, "no membership change is waiting for this endorsement"))
     }
 }

@@ -63,7 +63,7 @@ impl<K: Ord> RateLimiter<K> {
         if *spent <= PEER_CALLS {
             return Ok(());
         }
-        Err(Refusal::new(ErrorCode::Overloaded, "this is more than one node or client may ask for in a second"))
+        Err(Refusal::new(ErrorCode::Overloaded, "this node or client has exceeded its limit of requests per second"))
     }
 }
 

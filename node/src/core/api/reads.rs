@@ -302,7 +302,7 @@ impl<P: Platform> Reads<P> {
             None => None,
         };
         let core = certificate.map(|certificate| certificate.core).filter(|core| core.holders.contains(&self.cx.me));
-        let core = core.ok_or_else(|| Refusal::new(ErrorCode::NotFound, "it holds no share of that version"))?;
+        let core = core.ok_or_else(|| Refusal::new(ErrorCode::NotFound, "this node holds no share of that version"))?;
         let quote = self.cx.env.quote(qualifying_data(&core, &self.cx.identity.public(), challenge)).await?;
         Ok(encode(&HolderQuote::new(quote, &core, &self.cx.identity)))
     }
@@ -318,7 +318,7 @@ impl<P: Platform> Reads<P> {
         // The guard goes with the work, which continues if the client has gone.
         let listing = Arc::clone(&self.listing).lock_owned().await;
         let answer = move || (Self::read_tables(&cx, &query), drop(listing)).0;
-        P::spawn_blocking(answer).await.unwrap_or_else(|_| Err(Refusal::new(ErrorCode::Unreachable, "the node stops")))
+        P::spawn_blocking(answer).await.unwrap_or_else(|_| Err(Refusal::new(ErrorCode::Unreachable, "the node is stopping")))
     }
 
     /// Certificates are public, so this needs no request.
@@ -354,9 +354,9 @@ pub(super) async fn run_to_end<P: Platform>(
 ) -> Result<Vec<u8>, Refusal> {
     let (answer, answered) = tokio::sync::oneshot::channel();
     P::spawn(async move { drop(answer.send(work.await)) });
-    answered.await.unwrap_or_else(|_| Err(Refusal::new(ErrorCode::Unreachable, "the node stops")))
+    answered.await.unwrap_or_else(|_| Err(Refusal::new(ErrorCode::Unreachable, "the node is stopping")))
 }
 
 pub(super) fn wrong_call() -> Refusal {
-    Refusal::new(ErrorCode::InvalidArgument, "the request asks for something else than the call")
+    Refusal::new(ErrorCode::InvalidArgument, "the signed request does not match the call that carries it")
 }

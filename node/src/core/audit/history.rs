@@ -63,7 +63,7 @@ impl<P: Platform> History<P> {
             if self.replica.history_size() < size {
                 return Refusal::new(ErrorCode::NotFresh, format!("{me} has not applied {size} entries yet"));
             }
-            Refusal::new(ErrorCode::NotFound, format!("{me} knows of no event that the last of {size} entries makes"))
+            Refusal::new(ErrorCode::NotFound, format!("{me} knows of no event for the last of {size} entries"))
         })
     }
 
@@ -89,7 +89,7 @@ impl<P: Platform> History<P> {
     fn check_revocation_date(&self, size: u64, time_s: u64) -> Result<(), Refusal> {
         let refuse = |message: &str| Err(Refusal::new(ErrorCode::NotFresh, message));
         if time_s.abs_diff(self.cx.now_s()) > limits::REVOCATIONS_S {
-            return refuse("the clocks of the nodes differ too much for a list with a date");
+            return refuse("the clocks of the nodes differ too much to sign a dated revocation list");
         }
         let since_ms = time_s.saturating_sub(limits::REVOCATIONS_S).saturating_mul(1_000);
         if revocations::lacks(&self.cx.tables(), size, since_ms).or_stop(&self.cx)? {
@@ -108,7 +108,7 @@ impl<P: Platform> History<P> {
             return Ok(());
         }
         tracing::error!(size, "local history does not extend what this node signed: its tables were replaced");
-        let message = format!("{} signs no history: its own does not continue", self.members.name_of(self.cx.me));
+        let message = format!("{} signs no checkpoint: its history does not extend the one that it signed", self.members.name_of(self.cx.me));
         Err(Refusal::new(ErrorCode::Quarantined, message))
     }
 
@@ -130,12 +130,12 @@ impl<P: Platform> StatementCheck for History<P> {
         match statement {
             // No sign of a fork: another release may word an event differently, and a removed client has no name.
             Statement::Event { index } if !matches_local => {
-                let message = format!("{} tells of entry {index} in other words", self.members.name_of(self.cx.me));
+                let message = format!("{} has another event text for entry {index}", self.members.name_of(self.cx.me));
                 Err(Refusal::new(ErrorCode::NotFound, message))
             }
             _ if !matches_local => {
                 tracing::error!(client = %body.client, ?statement, "member requested a signature over another history");
-                let message = "what is to be signed is not what this node's history says";
+                let message = "the statement to be signed does not match this node's history";
                 Err(Refusal::new(ErrorCode::PeerMisbehaved, message))
             }
             Statement::Event { .. } => Ok(()),

@@ -103,7 +103,7 @@ impl<P: Platform> Notary<P> {
         // Verifying a signature is costly, so each key may have only one.
         let keys: BTreeSet<_> = note.signatures.iter().map(|line| (&line.name, line.id)).collect();
         if keys.len() < note.signatures.len() {
-            return Err(Refusal::new(ErrorCode::PeerMisbehaved, "a checkpoint with two signatures of one key"));
+            return Err(Refusal::new(ErrorCode::PeerMisbehaved, "the checkpoint has two signatures from one key"));
         }
         let note = self.merge_checkpoint(note)?;
         self.cx.store.sync().await.or_stop(&self.cx)?;
@@ -137,7 +137,7 @@ impl<P: Platform> Notary<P> {
         let Note { text, signatures } = self.sign_statement(Statement::Event { index }).await?;
         let bytes = signatures.first().and_then(|line| line.bytes.as_slice().try_into().ok());
         let signature = bytes.map(Signature::from_bytes);
-        Ok((text, signature.ok_or_else(|| Refusal::new(ErrorCode::Internal, "a statement without a signature"))?))
+        Ok((text, signature.ok_or_else(|| Refusal::new(ErrorCode::Internal, "the log key returned no signature"))?))
     }
 
     /// Coordinates a signature of the log key over a statement.
@@ -222,7 +222,7 @@ impl<P: Platform> Notary<P> {
         let size = checkpoint.size;
         let log = self.log_key(&self.history.log_certificate()?.core)?;
         if checkpoint.origin != origin(&self.cx.cluster) || note.signed_by(&log).is_none() {
-            return Err(Refusal::new(ErrorCode::PeerMisbehaved, "a checkpoint that the key of the log did not sign"));
+            return Err(Refusal::new(ErrorCode::PeerMisbehaved, "the checkpoint is not signed by the log key"));
         }
         let Some(own) = root_of(&self.cx.tables(), size).or_stop(&self.cx)? else {
             let message = format!("{} has not applied {size} entries yet", self.members.name_of(self.cx.me));
@@ -230,12 +230,12 @@ impl<P: Platform> Notary<P> {
         };
         if own != checkpoint.root {
             tracing::error!(size, signed = %checkpoint.root, %own, "signed checkpoint does not match the local history");
-            return Err(Refusal::new(ErrorCode::PeerMisbehaved, "a checkpoint of another history than this node's"));
+            return Err(Refusal::new(ErrorCode::PeerMisbehaved, "the checkpoint does not match this node's history"));
         }
         let _storing = lock(&self.storing);
         if let Some((newest, known)) = self.newest_checkpoint()? {
             if newest.size > size {
-                return Err(Refusal::new(ErrorCode::WrongState, "a larger checkpoint was taken before"));
+                return Err(Refusal::new(ErrorCode::WrongState, "a larger checkpoint has already been accepted"));
             }
             if known.text == note.text {
                 note.signatures.extend(known.signatures);
@@ -275,7 +275,7 @@ impl<P: Platform> Notary<P> {
     }
 
     fn member_key(&self, node: NodeId) -> Result<VerifierKey, Refusal> {
-        let unknown = || Refusal::new(ErrorCode::NotFound, format!("node {node} is no member"));
+        let unknown = || Refusal::new(ErrorCode::NotFound, format!("node {node} is not a member"));
         let key = self.members.key_of(node).ok_or_else(unknown)?;
         Ok(VerifierKey::of_member(&self.cx.cluster, &self.members.name_of(node), key))
     }

@@ -52,7 +52,7 @@ impl<P: Platform> UsageSearch<P> {
             let anchor = anchor_of(&tables, this.cx.me)?;
             Scan::new(this.usage.log(), &tables, &filter, &mut index).page(from, anchor)
         });
-        page.await.map_err(|_| Refusal::new(ErrorCode::Unreachable, "the node stops"))?.or_stop(&self.cx)
+        page.await.map_err(|_| Refusal::new(ErrorCode::Unreachable, "the node is stopping"))?.or_stop(&self.cx)
     }
 }
 

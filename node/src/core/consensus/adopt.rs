@@ -32,7 +32,7 @@ use crate::core::types::{Committed, EntryBytes, RaftEntry, RaftLogId};
 use crate::store::{AnyTables, Batch, Column, Store};
 
 const PAGE: usize = 256;
-const DAMAGED: &str = "this is no history of a node, or the file is damaged: make it again";
+const DAMAGED: &str = "this is not a node's history file, or it is damaged: export it again";
 
 /// The first frame of a history file.
 struct Preamble {
@@ -73,9 +73,9 @@ impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the history of this node and that of node {} differ from entry {} on", self.node, self.index)?;
         if self.dropped.is_empty() {
-            return f.write_str("; nothing that was asked for is only in that of this node");
+            return f.write_str("; adopting the other history would undo no request");
         }
-        f.write_str(". Only in that of this node are:")?;
+        f.write_str(". Only this node's history has:")?;
         self.dropped.iter().try_for_each(|request| write!(f, "\n  {request}"))
     }
 }
@@ -203,9 +203,9 @@ impl<R: Read + Seek> HistoryReader<R> {
         from.seek(SeekFrom::Start(0)).map_err(text)?;
         let mut digest = Sha256::new();
         let preamble = read_frame(&mut from, &mut digest)?;
-        let preamble: Preamble = decode(&preamble).map_err(|error| format!("this is no history of a node: {error}"))?;
+        let preamble: Preamble = decode(&preamble).map_err(|error| format!("this is not a node's history file: {error}"))?;
         if preamble.cut > preamble.applied || preamble.applied > preamble.entries {
-            return Err(format!("{DAMAGED}: it says that more was applied, or cut off, than there is"));
+            return Err(format!("{DAMAGED}: it claims more applied or purged entries than it has"));
         }
         if preamble.cluster != genesis.cluster_id() {
             return Err(format!("it is a history of cluster {}, this is {}", preamble.cluster, genesis.cluster_id()));
@@ -219,7 +219,7 @@ impl<R: Read + Seek> HistoryReader<R> {
         }
         let entry: RaftEntry = unpack(&read_frame(&mut self.from, &mut self.digest)?).map_err(text)?;
         if entry.log_id.index != self.next {
-            return Err(format!("{DAMAGED}: entry {} stands in the place of {}", entry.log_id.index, self.next));
+            return Err(format!("{DAMAGED}: found entry {} where {} was expected", entry.log_id.index, self.next));
         }
         self.next += 1;
         Ok(Some(entry))
@@ -311,7 +311,7 @@ fn check_entry(entry: &RaftEntry, applied: u64, term: &mut u64, latest: u64) -> 
     };
     // Purged entries have term 0.
     if !fits || entry_term > latest || (entry_term > 0 && entry_term < *term) {
-        return Err(format!("entry {} cannot stand there: take the history of another node", entry.log_id.index));
+        return Err(format!("entry {} is invalid there: take the history of another node", entry.log_id.index));
     }
     *term = entry_term.max(*term);
     Ok(())
@@ -424,7 +424,7 @@ pub async fn adopt<S: Store>(
     unsigned.map_or(Ok(difference), |index| {
         Err(format!(
             "entry {index} of the history that was taken over gives Raft voters for whom no administrator signed: \
-             whoever made the file lies. This node does not start before it has taken over the history of another one"
+             the file is forged. This node will not start until it has adopted the history of another node"
         ))
     })
 }

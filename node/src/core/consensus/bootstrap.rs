@@ -130,7 +130,7 @@ impl<P: Platform> Bootstrap<P> {
                 Ok(WorkAnswer::Refused(refusal)) if refusal.code == ErrorCode::WrongState => {
                     return self.fetch_certificate().await;
                 }
-                Ok(_) => return Err(misbehaved(format!("node {node} answered nonsense"))),
+                Ok(_) => return Err(misbehaved(format!("node {node} sent an unexpected reply"))),
                 Err(why) => return Err(Refusal::new(ErrorCode::NoQuorum, why)),
             };
         }
@@ -156,7 +156,7 @@ impl<P: Platform> Bootstrap<P> {
                 match self.peers.call(node, &WorkCall::Start(certificate.clone()), self.cx.timing.call).await {
                     Ok(WorkAnswer::Taken) => {}
                     Ok(WorkAnswer::Refused(refusal)) => return Err(refusal),
-                    Ok(_) => return Err(misbehaved("nonsense")),
+                    Ok(_) => return Err(misbehaved(format!("node {node} sent an unexpected reply"))),
                     Err(why) => return Err(Refusal::new(ErrorCode::NoQuorum, why)),
                 }
             }

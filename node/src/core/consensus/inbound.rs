@@ -142,7 +142,7 @@ impl<P: Platform> RaftInbound<P> {
         self.check_elected(from, vote, grants).await?;
         if self.replica.metrics(|m| *vote < m.vote) {
             // A deposed leader would only occupy the one incoming slot. Raft informs it when it appends.
-            return Err(Refusal::new(ErrorCode::WrongState, "a checkpoint of a leader whose time is over"));
+            return Err(Refusal::new(ErrorCode::WrongState, "the snapshot comes from a deposed leader"));
         }
         Ok(())
     }
@@ -225,7 +225,8 @@ impl<P: Platform> RaftInbound<P> {
     /// Refuses a leader or candidate that has equivocated or stalled.
     fn check_progress(&self, from: NodeId, vote: &RaftVote) -> Result<(), Refusal> {
         if self.lease.equivocators().contains(&from) {
-            return Err(misbehaved(format!("node {from} signed two histories: it makes none any more")));
+            let message = format!("node {from} equivocated (it signed two histories that conflict), so it may not lead");
+            return Err(misbehaved(message));
         }
         let now = self.cx.boot_ms();
         let mut stalls = lock(&self.stalls);
@@ -235,11 +236,11 @@ impl<P: Platform> RaftInbound<P> {
         // A deposed leader's message says nothing about the current one.
         let leads = vote.committed && self.replica.metrics(|m| *vote >= m.vote);
         if stalls.is_excluded(node, now) || (leads && !stalls.follows(vote, now, has_started)) {
-            let message = format!("node {node} led for long and nothing came of it: it is not followed for a while");
+            let message = format!("node {node} made no progress as leader, and is temporarily excluded from leading");
             return Err(Refusal::new(ErrorCode::WrongState, message));
         }
         if !vote.committed && stalls.is_throttled(node, now) {
-            let message = format!("node {node} was voted for often and nothing came of it: others have their turn");
+            let message = format!("node {node} got repeated votes without making progress, and must wait for more");
             return Err(Refusal::new(ErrorCode::WrongState, message));
         }
         Ok(())

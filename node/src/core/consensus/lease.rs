@@ -178,7 +178,7 @@ impl<P: Platform> LeaseKeeper<P> {
         question: Question,
     ) -> Result<SignedPosition, Refusal> {
         if question.seen.len() > limits::POSITIONS_TOLD {
-            return Err(Refusal::new(ErrorCode::TooLarge, "a question that tells of more positions than there can be"));
+            return Err(Refusal::new(ErrorCode::TooLarge, "the poll relays too many positions"));
         }
         let applied = self.replica.applied_index();
         let tables = self.cx.tables();
@@ -239,7 +239,7 @@ impl<P: Platform> LeaseKeeper<P> {
         if !lock(&self.withdrawn).hit(body, self.cx.now_ms()) {
             return Ok(());
         }
-        let message = format!("{} waits for a request that takes this right away", self.members.name_of(self.cx.me));
+        let message = format!("{} has suspended this permission: its withdrawal is pending", self.members.name_of(self.cx.me));
         Err(Refusal::new(ErrorCode::NotFresh, message))
     }
 

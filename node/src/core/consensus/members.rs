@@ -166,7 +166,7 @@ impl<P: Platform> Members<P> {
             match followed.take_all(links) {
                 Ok(0) => return Ok(followed),
                 Ok(_) => {}
-                Err(error) => return Err(StoreFault(format!("a stored link does not hold: {error}"))),
+                Err(error) => return Err(StoreFault(format!("a stored membership link is invalid: {error}"))),
             }
         }
     }

@@ -82,7 +82,7 @@ impl<P: Platform> Peers<P> {
         let called = P::timeout(timeout, self.transport.call(to, Lane::Work, call)).await;
         let timed_out = |_| format!("{} did not answer within {timeout:?}", self.members.name_of(to));
         let bytes = called.map_err(timed_out)?.map_err(|error| error.to_string())?;
-        decode(&bytes).map_err(|error| format!("{} answered nonsense: {error}", self.members.name_of(to)))
+        decode(&bytes).map_err(|error| format!("{} sent a malformed reply: {error}", self.members.name_of(to)))
     }
 
     pub(crate) fn is_reachable(&self, node: NodeId) -> bool {

@@ -151,7 +151,7 @@ impl<T: Transport, S: Store> RaftPeer<T, S> {
                 let verifies = self.target.is_some_and(|target| self.network.elections.add_grant(target, term, grant));
                 (bytes, if verifies { Grant::Verified } else { Grant::Absent })
             }
-            _ => return Err(failed("an answer to another question")),
+            _ => return Err(failed("the reply does not match the call")),
         };
         Ok((unpack(&bytes.0).map_err(failed)?, grant))
     }
@@ -189,7 +189,7 @@ impl<T: Transport, S: Store> RaftPeer<T, S> {
         let signatures = self.network.snapshots.signatures(index).map_err(failed)?;
         let voters = self.network.snapshots.voters_at(head.membership).map_err(failed)?;
         if !is_majority(signatures.len(), voters.unwrap_or(self.network.voters)) {
-            return Err(failed(format!("checkpoint {index} is not signed by a majority yet")));
+            return Err(failed(format!("snapshot {index} is not signed by a majority yet")));
         }
         let meta = Bytes(pack(&(vote, snapshot.clone())).map_err(failed)?);
         let grants = self.network.elections.grants(vote.leader_id.term);
@@ -208,7 +208,7 @@ impl<T: Transport, S: Store> RaftPeer<T, S> {
         // installed.
         match self.exchange::<C>(RaftCall::SnapshotEnd { index, chunks: snapshot.chunks }, timeout).await? {
             RaftAnswer::Raft(bytes) => self.installed::<C>(&bytes, &vote),
-            _ => Err(failed("an answer to another question")),
+            _ => Err(failed("the reply does not match the call")),
         }
     }
 
@@ -226,7 +226,7 @@ fn failed<C: NodeTypes>(error: impl Display) -> Unreachable<C> {
 
 /// Raft stores and computes with what a reply claims, so one that no honest node can give counts as no reply.
 fn implausible<C: NodeTypes>() -> Unreachable<C> {
-    failed("the answer claims what cannot be")
+    failed("no honest node could have sent this reply")
 }
 
 impl<C: NodeTypes, T: Transport, S: Store> RaftNetworkV2<C> for RaftPeer<T, S> {

@@ -408,7 +408,7 @@ impl<C: NodeTypes, S: Store> RaftSnapshotBuilder<C> for Builder<S> {
             }
         }
         // If none was due, the current snapshot is still the newest.
-        let snapshot = snapshots.current()?.ok_or_else(|| io::Error::other("no checkpoint has been made yet"))?;
+        let snapshot = snapshots.current()?.ok_or_else(|| io::Error::other("no snapshot has been built yet"))?;
         Ok(SnapshotHandle { slot: SnapshotSlot::Current, snapshot }.into_raft::<C>())
     }
 }

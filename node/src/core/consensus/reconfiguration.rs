@@ -126,7 +126,7 @@ impl<P: Platform> Reconfiguration<P> {
             let Ok(WorkAnswer::Chain(links)) = answer else { break };
             let taken = followed.take_all(links).map_err(|error| {
                 tracing::error!(peer = %from, %error, "peer sent an invalid membership change");
-                misbehaved(format!("the links of node {from} do not hold: {error}"))
+                misbehaved(format!("node {from} sent invalid membership links: {error}"))
             })?;
             if taken == 0 {
                 break;
@@ -161,7 +161,7 @@ impl<P: Platform> Reconfiguration<P> {
         let wait = async {
             let mut applied = self.replica.watch_applied();
             while !links::is_proved(&self.cx.tables(), *version).or_stop(&self.cx)? {
-                applied.changed().await.map_err(|_| Refusal::new(ErrorCode::Unreachable, "the node stops"))?;
+                applied.changed().await.map_err(|_| Refusal::new(ErrorCode::Unreachable, "the node is stopping"))?;
             }
             Ok(())
         };

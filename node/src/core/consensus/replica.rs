@@ -328,7 +328,7 @@ impl<P: Platform> Replica<P> {
         let rehearse = || state::rehearse(&self.cx.tables(), &self.cx.genesis, self.history_size(), entry);
         match self.cx.revisions.read(rehearse) {
             Ok(Err(refusal)) => Err(refusal),
-            Ok(Ok(false)) => Err(Refusal::new(ErrorCode::WrongState, "this says nothing that the log does not have")),
+            Ok(Ok(false)) => Err(Refusal::new(ErrorCode::WrongState, "the entry would change nothing")),
             // The tables may be ahead of the applied index, so a fault is inconclusive: let the log decide.
             Ok(Ok(true)) | Err(_) => Ok(()),
         }

@@ -72,7 +72,7 @@ impl Rejection {
             Self::Rewrites { index } => {
                 counters.blame.count(from);
                 tracing::error!(peer = %from, index, "peer sent a conflicting entry for an applied index");
-                misbehaved("what was applied is not rewritten")
+                misbehaved("the append conflicts with an entry that is already applied")
             }
         }
     }
@@ -92,10 +92,10 @@ impl Validator {
     pub(super) fn check_sender(&self, from: NodeId, vote: &RaftVote) -> Result<(), Rejection> {
         let from = raft_id(from);
         if vote.leader_id.voted_for != from {
-            return Err(refused(format!("node {from} speaks in the name of another node")));
+            return Err(refused(format!("node {from} sent a Raft message in another node's name")));
         }
         if !self.voters.contains(&from) {
-            return Err(refused(format!("node {from} is no voter")));
+            return Err(refused(format!("node {from} is not a voter")));
         }
         if vote.leader_id.term > max_term(self.term, self.now_ms) {
             return Err(refused(format!("term {} of node {from} is too far ahead", vote.leader_id.term)));
@@ -107,10 +107,10 @@ impl Validator {
         self.check_sender(from, &rpc.vote)?;
         // That flag would bypass the leader's lease, which only the leader may end.
         if rpc.vote.committed || rpc.leadership_transfer {
-            return Err(refused("a request for a vote that says it was granted, or asks without an election"));
+            return Err(refused("the vote request claims a won election or a transfer of leadership"));
         }
         if rpc.last_log_id.is_some_and(|id| !self.is_plausible(id, &rpc.vote)) {
-            return Err(refused("the candidate's log reaches further than any log can"));
+            return Err(refused("the candidate's last log id is impossible"));
         }
         Ok(())
     }
@@ -126,7 +126,7 @@ impl Validator {
             && self.is_plausible(last, vote)
             && newer
             && membership.is_none_or(|at| at.index <= last.index && is_consistent(at, last));
-        if fits { Ok(()) } else { Err(refused("a checkpoint that does not fit this node's log")) }
+        if fits { Ok(()) } else { Err(refused("the snapshot does not fit this node's log")) }
     }
 
     /// Validates an append and truncates it before the first unacceptable entry. If it was truncated, returns the last
@@ -170,7 +170,7 @@ impl Validator {
         // An applied entry was acceptable when it arrived, even if a later membership change has made it invalid.
         let good = rpc.entries.iter().take_while(|entry| self.was_applied(entry) || self.is_acceptable(entry)).count();
         if let (0, Some(next)) = (good, rpc.entries.first()) {
-            let what = format!("entry {} has no right to be there, or its time is too far ahead", next.log_id.index);
+            let what = format!("entry {} is invalid or unauthorised, or its time is too far ahead", next.log_id.index);
             return Err(refused(match &next.payload {
                 EntryPayload::Membership(membership) => format!("{what}: the members {membership}"),
                 EntryPayload::Blank | EntryPayload::Normal(_) => what,
@@ -231,7 +231,7 @@ impl Validator {
             && self.applied.is_none_or(|own| ids.iter().chain(&commit).all(|id| is_consistent(*id, own)))
             && commit.is_none_or(|commit| last.is_none_or(|last| is_consistent(commit, last)));
         if !good {
-            return Err(refused("an append whose positions cannot be those of one log"));
+            return Err(refused("the log ids in the append cannot belong to one log"));
         }
         Ok(())
     }
@@ -252,7 +252,7 @@ impl Validator {
     fn check_tail<C: NodeTypes>(&self, rpc: &AppendEntriesRequest<C>) -> Result<(), Rejection> {
         let end = self.applied.map_or(0, |id| id.index).saturating_add(MAX_UNAPPLIED);
         if rpc.entries.last().is_some_and(|entry| entry.log_id.index > end) {
-            return Err(refused("more entries than may wait here; they come again once those before them are applied"));
+            return Err(refused("too many entries are unapplied: send these again once the earlier ones are applied"));
         }
         Ok(())
     }

@@ -44,7 +44,7 @@ impl Arrivals {
         requeue().await;
         // If none is left, another thread is verifying this one.
         while receiver.is_empty() && self.verify_oldest() {}
-        receiver.await.map_err(|_| Refusal::new(ErrorCode::Internal, "a request got no verdict"))?
+        receiver.await.map_err(|_| Refusal::new(ErrorCode::Internal, "the verification of a request ended without a result"))?
     }
 
     /// Returns whether there were any.

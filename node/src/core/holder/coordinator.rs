@@ -89,7 +89,7 @@ impl<P: Platform> SigningCoordinator<P> {
     /// Verifies a request from the network. This node's own requests are refused there, as replays.
     pub(crate) async fn verify_arrival(&self, request: &SignedRequest) -> Result<VerifiedRequest<Command>, Refusal> {
         if request.signatures.iter().any(|signature| signature.signer == self.cx.identity.public()) {
-            return Err(Refusal::new(ErrorCode::PermissionDenied, "a request of this node is not taken from others"));
+            return Err(Refusal::new(ErrorCode::PermissionDenied, "a request signed by this node is not accepted from the network"));
         }
         self.signer.arrivals.verify(request).await
     }
@@ -219,7 +219,7 @@ impl<P: Platform> SigningCoordinator<P> {
             }
             effects = match inputs.next().await {
                 Some(input) => coordinator.handle(input),
-                None => return Err(Refusal::new(ErrorCode::Internal, "a request for a signature waits for nobody")),
+                None => return Err(Refusal::new(ErrorCode::Internal, "a signing request stalled with no call outstanding")),
             };
         }
     }

@@ -279,5 +279,5 @@ impl<P: Platform> Evaluations<P> {
 }
 
 fn stalled() -> Refusal {
-    Refusal::new(ErrorCode::Internal, "an evaluation waits for nobody")
+    Refusal::new(ErrorCode::Internal, "an evaluation stalled with no call outstanding")
 }

@@ -147,7 +147,7 @@ impl<P: Platform> SerialPool<P> {
                 *lock(&block.left) = Some(Remainder { version, next, end, epoch });
             }
         }
-        let message = format!("serials of key `{}` are used faster than they are given", core.name);
+        let message = format!("the serial numbers for the use limit of key `{}` run out faster than they are allocated", core.name);
         Err(Refusal::new(ErrorCode::Overloaded, message))
     }
 
@@ -170,7 +170,7 @@ impl<P: Platform> SerialPool<P> {
             (Some(given), _) => Ok(given),
             (None, Outcome::Refused(refusal)) => Err(refusal),
             (None, _) => {
-                Err(Refusal::new(ErrorCode::NotFresh, "this node has not heard yet of the serials that it got"))
+                Err(Refusal::new(ErrorCode::NotFresh, "this node has not yet applied its allocation of serial numbers"))
             }
         }
     }

@@ -59,7 +59,7 @@ impl OldState {
             state::apply(&mut overlay, genesis, index, LogEntry::Normal(&entry)).map_err(|e| e.to_string())?;
         let writes = overlay.into_writes();
         let placed = Placed::of(&cluster, &tables, index, &entry, &applied.outcome, &writes);
-        let placed = placed.map_err(|e| e.to_string())?.ok_or("it takes no right away")?;
+        let placed = placed.map_err(|e| e.to_string())?.ok_or("the request withdraws no permission")?;
         write_to(&mut tables, writes);
         let sign = |(node, identity): (&NodeId, &Identity)| -> SignedPosition {
             self.place(*node, [0; 16], (index, applied.root)).sign(identity, &cluster)

@@ -337,7 +337,7 @@ async fn tell_two_histories(world: &Keyed) -> Result<(), String> {
     for on in &others {
         world.client.sign(*on, &world.key, b"beside one who signed two histories").await?;
         if voters.contains(on) && cluster.core(*on)?.lease_view().counted.contains(&byzantine) {
-            return Err(format!("node {on} counts one who signed two histories"));
+            return Err(format!("node {on} counts a voter that equivocated"));
         }
     }
     cluster.network.repent(byzantine);

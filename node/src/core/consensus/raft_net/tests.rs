@@ -82,7 +82,7 @@ fn passed<A>(result: Result<A, impl Display>) -> bool {
     match result {
         Ok(_) => true,
         Err(error) => {
-            assert!(error.to_string().contains("claims what cannot be"), "{error}");
+            assert!(error.to_string().contains("no honest node could have sent"), "{error}");
             false
         }
     }
@@ -181,7 +181,7 @@ async fn claims_of_newer_votes_are_rate_limited() {
     assert!(passed(send(&mut peer_2, rpc).await), "another peer");
 }
 
-/// A liar can plant such a vote in an honest peer, which then follows no leader of an earlier term.
+/// A Byzantine node can plant such a vote in an honest peer, which then follows no leader of an earlier term.
 #[tokio::test]
 async fn a_later_vote_for_this_node_gives_its_term_but_no_candidacy() {
     let expected = RaftVote::new(9, 2);

@@ -43,21 +43,21 @@ impl Incoming {
         now_ms: u64,
     ) -> Result<Self, Refusal> {
         if signatures.len() > limits::MEMBERS || snapshot.chunks > MAX_CHUNKS {
-            let message = "more signatures than members, or more chunks than a checkpoint has";
+            let message = "the snapshot has too many signatures or chunks";
             return Err(Refusal::new(ErrorCode::TooLarge, message));
         }
         let mut heads = BTreeMap::new();
         for (node, signature) in signatures {
             if heads.insert(*node, *signature).is_some() {
-                return Err(misbehaved("a checkpoint with two signatures of one node"));
+                return Err(misbehaved("the snapshot has two signatures from one node"));
             }
         }
         let same = snapshot.last_log_id.index == head.index && snapshot.head().is_ok_and(|own| own == head);
         if !same || head.state.is_none() {
-            return Err(misbehaved("a checkpoint that is not the one of its head"));
+            return Err(misbehaved("the snapshot does not match its signed head"));
         }
         if !is_majority(endorsers(cluster, voters, &head, &heads).len(), voters.len()) {
-            return Err(misbehaved("a checkpoint without the heads of a majority of the voters of today is not taken"));
+            return Err(misbehaved("the snapshot is not signed by a majority of the current voters"));
         }
         let progress_ms = now_ms;
         let is_installing = false;
@@ -73,19 +73,19 @@ impl Incoming {
         now_ms: u64,
     ) -> Result<(), Refusal> {
         if (self.from, self.head.index, self.next) != (from, index, number) || number >= self.snapshot.chunks {
-            return Err(misbehaved("a chunk that does not come next"));
+            return Err(misbehaved("a snapshot chunk arrived out of order"));
         }
         let mut bytes = self.bytes;
         let mut last = self.last.as_ref();
         for (key, value) in pairs {
             if last.is_some_and(|last| key.0 <= *last) {
-                return Err(misbehaved("the keys of a checkpoint do not ascend"));
+                return Err(misbehaved("the keys of the snapshot do not ascend"));
             }
             bytes = bytes.saturating_add((key.0.len() + value.0.len() + 8) as u64);
             last = Some(&key.0);
         }
         if bytes > limits::SNAPSHOT_BYTES {
-            return Err(Refusal::new(ErrorCode::TooLarge, "the checkpoint is too large"));
+            return Err(Refusal::new(ErrorCode::TooLarge, "the snapshot is too large"));
         }
         let last = last.cloned();
         self.bytes = bytes;

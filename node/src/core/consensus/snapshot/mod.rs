@@ -202,7 +202,7 @@ impl<S: Store> SnapshotStore<S> {
 
     pub(crate) fn chunk(&self, slot: SnapshotSlot, index: u64, number: u64) -> Result<Chunk, StoreFault> {
         let chunk = self.store.read(Column::Snapshot, &chunk_key(slot, index, number))?;
-        chunk.ok_or_else(|| StoreFault(format!("chunk {number} of checkpoint {index} is missing")))
+        chunk.ok_or_else(|| StoreFault(format!("chunk {number} of snapshot {index} is missing")))
     }
 
     /// A table that holds only the snapshot's cluster record.
@@ -286,7 +286,7 @@ impl<S: Store> SnapshotStore<S> {
             return Ok(());
         }
         let snapshot =
-            self.current()?.ok_or_else(|| io::Error::other("the checkpoint that was being taken is gone"))?;
+            self.current()?.ok_or_else(|| io::Error::other("the snapshot being installed is missing"))?;
         for number in 0..snapshot.chunks {
             let rows = self.chunk(SnapshotSlot::Current, snapshot.last_log_id.index, number).map_err(io_fault)?;
             let rows = rows.into_iter().map(|(key, value)| Change::Put(Column::State, key.0, value.0));

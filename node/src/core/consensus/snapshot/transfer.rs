@@ -75,7 +75,7 @@ impl<P: Platform> SnapshotTransfer<P> {
         signatures: &[(NodeId, Signature)],
     ) -> Result<RaftAnswer, Refusal> {
         if head.membership > self.members.current().version {
-            let message = "a checkpoint under a membership that this node does not know";
+            let message = "the snapshot is of a membership that this node does not know";
             return Err(Refusal::new(ErrorCode::NotFresh, message));
         }
         let voters = self.members.snapshot_voters().or_stop(&self.cx)?;
@@ -87,7 +87,7 @@ impl<P: Platform> SnapshotTransfer<P> {
         // Held until the slot is cleared, so that no installation starts in between.
         let mut slot = lock(&self.incoming);
         if slot.as_ref().is_some_and(|running| keeps_slot(running, &incoming, now_ms)) {
-            return Err(Refusal::new(ErrorCode::Overloaded, "another checkpoint is coming in"));
+            return Err(Refusal::new(ErrorCode::Overloaded, "another snapshot is being received"));
         }
         self.store.clear_incoming().or_stop(&self.cx)?;
         *slot = Some(incoming);
@@ -102,7 +102,7 @@ impl<P: Platform> SnapshotTransfer<P> {
         pairs: &Vec<(Bytes, Bytes)>,
     ) -> Result<RaftAnswer, Refusal> {
         let mut incoming = lock(&self.incoming);
-        let expected = incoming.as_mut().ok_or_else(|| misbehaved("a chunk of no checkpoint"))?;
+        let expected = incoming.as_mut().ok_or_else(|| misbehaved("a chunk arrived outside a snapshot transfer"))?;
         expected.chunk(from, (index, number), pairs, self.cx.now_ms())?;
         self.store.put_chunk(SnapshotSlot::Incoming, index, number, pairs).or_stop(&self.cx)?;
         Ok(RaftAnswer::Taken)
@@ -114,7 +114,7 @@ impl<P: Platform> SnapshotTransfer<P> {
             let mut incoming = lock(&self.incoming);
             let whole = |incoming: &&mut Incoming| !incoming.is_installing && incoming.is_complete(from, index, chunks);
             let incoming =
-                incoming.as_mut().filter(whole).ok_or_else(|| misbehaved("the checkpoint is not complete"))?;
+                incoming.as_mut().filter(whole).ok_or_else(|| misbehaved("the snapshot is incomplete"))?;
             incoming.is_installing = true;
             (incoming.head, incoming.snapshot.clone(), incoming.vote)
         };
@@ -125,7 +125,7 @@ impl<P: Platform> SnapshotTransfer<P> {
         let checked = P::spawn_blocking(move || store.check_incoming(&head, chunks)).await;
         let Some(rows) = checked.or_refuse(ErrorCode::Internal)?.or_stop(&self.cx)? else {
             tracing::error!(peer = %from, index, "peer sent a snapshot that differs from the one the voters signed");
-            return Err(misbehaved("the checkpoint is not the one that the voters signed"));
+            return Err(misbehaved("the snapshot is not the one that the voters signed"));
         };
         check_membership(&rows, &snapshot).map_err(|rejection| rejection.report(from, &self.cx.counters))?;
         let snapshot = SnapshotHandle { slot: SnapshotSlot::Incoming, snapshot }.into_raft::<P::Raft>();
@@ -156,7 +156,7 @@ impl<P: Platform> SnapshotTransfer<P> {
         let Some(own) = own else { return Ok(None) };
         let key = self.members.key_of(from).filter(|_| self.is_trusted_voter(from));
         if !key.is_some_and(|key| key.verifies(Domain::Head, &self.cx.cluster, &encode(head), &signature)) {
-            return Err(misbehaved("a head that its sender did not sign"));
+            return Err(misbehaved("the snapshot head lacks a valid signature from a trusted voter"));
         }
         if own != *head {
             tracing::error!(peer = %from, index = head.index, "fork detected: peer is on another history at the same index");
@@ -209,10 +209,10 @@ fn keeps_slot(running: &Incoming, offer: &Incoming, now_ms: u64) -> bool {
 fn check_membership(rows: &impl Tables, snapshot: &Snapshot) -> Result<(), Rejection> {
     let refused = |what: String| Rejection::Refused(misbehaved(what));
     let membership =
-        Membership::read(rows).map_err(|fault| refused(format!("a checkpoint without members: {fault}")))?;
+        Membership::read(rows).map_err(|fault| refused(format!("the snapshot has no readable membership: {fault}")))?;
     let members: BTreeSet<u64> = membership.peers().into_keys().map(raft_id).collect();
     if !is_authorised(snapshot.membership.membership(), &voter_ids(&membership.sets), &members) {
-        return Err(refused("a checkpoint with voters for whom no administrator signed".to_owned()));
+        return Err(refused("the snapshot has voters for whom no administrator signed".to_owned()));
     }
     Ok(())
 }

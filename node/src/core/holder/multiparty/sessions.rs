@@ -104,7 +104,7 @@ impl<P: Platform> Sessions<P> {
         let quotas = terms.signers.iter().filter(|node| **node != me).map(|node| (*node, terms.quota)).collect_map();
         match lock(&self.mailboxes).entry(terms.id) {
             Entry::Vacant(entry) => entry.insert(Mailbox { sender, quotas }),
-            Entry::Occupied(_) => return Err(aborted("it is open already")),
+            Entry::Occupied(_) => return Err(aborted("the session is already open")),
         };
         Ok(Link { sessions: self, terms, received, inbox: Inbox::new(me, &terms.signers), is_opened: false })
     }

@@ -163,8 +163,8 @@ pub(super) async fn idle(world: &Keyed) -> Result<(), String> {
     if world.cluster.leader()? != leader {
         return Err("a leader was left before a tick was due".to_owned());
     }
-    cluster.until("the others to leave one who orders nothing", |cluster| has_left(cluster, leader)).await?;
-    world.sign_through(&others, b"after a leader that ordered nothing").await?;
+    cluster.until("the others to replace a leader that commits nothing", |cluster| has_left(cluster, leader)).await?;
+    world.sign_through(&others, b"after a leader that committed nothing").await?;
     cluster.network.repent(leader);
     cluster.recover().await?;
     cluster.compare_histories()
