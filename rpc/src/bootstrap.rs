@@ -3,8 +3,8 @@
 use symbolon_protocol::id::{ClusterId, Digest};
 use symbolon_protocol::identity::{PublicKey, tagged_hash};
 
-/// Shows knowledge of a cluster id to the node that proved this identity in TLS. A host that gets it by mistake does not learn
-/// the id from it, and no other node accepts it.
+/// Shows knowledge of a cluster id to the node that proved this identity in TLS. A host that gets it by mistake does
+/// not learn the id from it, and no other node accepts it.
 #[must_use]
 pub fn genesis_proof(cluster: &ClusterId, node: &PublicKey) -> Digest {
     tagged_hash("symbolon/genesis-proof/v1", &[*cluster.as_bytes(), *node.as_bytes()].concat())

@@ -1,5 +1,5 @@
-//! Protocol Buffers as prost has them, but for messages that are made to fill a node's memory: an empty entry of a list is two bytes on the
-//! wire and a hundred once it is decoded. So the fields of what a node takes are counted first.
+//! The prost codec, with a guard against messages that are crafted to fill a node's memory. An empty list entry takes
+//! two bytes on the wire and a hundred once decoded, so the fields of incoming messages are counted first.
 
 use std::any::TypeId;
 use std::marker::PhantomData;
@@ -15,10 +15,11 @@ use tonic_prost::{ProstDecoder, ProstEncoder};
 use crate::convert::to_status;
 use crate::v1::{Call, Frame, NumberedCall, SignCall};
 
-/// Fields of one message: far more than any list may have, so that those who exceed a limit are told which.
+/// The most fields in one message. It is far above any list's own limit, so that a client which exceeds such a limit
+/// gets the specific error.
 const FIELDS: usize = 1_024;
 
-/// Encodes `T` and decodes `U`.
+/// A codec that encodes `T`, and decodes `U` after counting its fields.
 pub(crate) struct Counting<T, U>(PhantomData<fn(T) -> U>);
 
 impl<T, U> Default for Counting<T, U> {
@@ -57,7 +58,7 @@ impl<T, U: Message + Default + 'static> Decoder for Counting<T, U> {
 }
 
 fn is_bloated<U: 'static>(bytes: &[u8]) -> bool {
-    // What a node takes, each with the fields that lead to the `Call` in it.
+    // The messages that a node receives, each with the fields that lead to the `Call` in it.
     let taken: [(_, &[u32]); 4] = [
         (TypeId::of::<Frame>(), &[]),
         (TypeId::of::<Call>(), &[]),
@@ -67,7 +68,8 @@ fn is_bloated<U: 'static>(bytes: &[u8]) -> bool {
     taken.iter().any(|(of, inner)| *of == TypeId::of::<U>() && fields(bytes, inner) > FIELDS)
 }
 
-/// Those of a message and of the inner ones. Of one that is malformed the rest is reckoned as fields: who knows how far prost reads it.
+/// Counts the fields of a message, and of the nested messages along the tags in `inner`. Each remaining byte of a
+/// malformed message counts as a field, since it is unknown how far prost would read.
 fn fields(mut bytes: &[u8], inner: &[u32]) -> usize {
     let mut count = 0;
     while count <= FIELDS

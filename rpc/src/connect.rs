@@ -28,7 +28,7 @@ const REFRESH_TIMEOUT: Duration = Duration::from_millis(250);
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 /// The head start of each address over the next (RFC 8305, section 5).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
-/// Addresses that are tried for one name.
+/// The most addresses that are tried for one name.
 const ADDRESSES: usize = 16;
 
 type Lookup = dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync;
@@ -44,7 +44,7 @@ struct Resolver {
 
 #[derive(Default)]
 struct Resolved {
-    /// From the last lookup that succeeded.
+    /// The addresses from the last lookup that succeeded.
     addresses: Vec<SocketAddr>,
     error: Option<String>,
     running: bool,
@@ -52,7 +52,7 @@ struct Resolved {
 }
 
 impl Resolved {
-    /// Whether the caller is to start a lookup.
+    /// Marks a lookup as running if one is due. Returns whether the caller must start it.
     fn start(&mut self) -> bool {
         let is_due = !self.running && self.finished.is_none_or(|at| at.elapsed() >= LOOKUP_INTERVAL);
         self.running |= is_due;
@@ -125,7 +125,7 @@ pub async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
 /// Connects to the first address that accepts. The caller sets the timeout.
 ///
 /// # Errors
-/// That of the last attempt, when all fail.
+/// The error of the last attempt, when all fail.
 pub async fn race(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     race_with(addresses, TcpStream::connect).await
 }
@@ -169,8 +169,8 @@ pub fn channel(address: String, config: Arc<ClientConfig>, connect_timeout: Dura
     observed_channel(address, config, connect_timeout, |_| ())
 }
 
-/// A [`channel`] that reports the server's identity for each new connection: after the server has proved it, and before any
-/// request is sent.
+/// A [`channel`] that reports the server's identity for each new connection: after the server has proved it, and before
+/// any request is sent.
 pub fn observed_channel(
     address: String,
     config: Arc<ClientConfig>,
@@ -199,11 +199,11 @@ pub fn observed_channel(
         }))
 }
 
-/// Whether the node with this identity listens at `address` (`host:port`), for peers or for clients: it proves its key,
-/// and the connection is closed.
+/// Checks that the node with this identity listens at `address` (`host:port`), for peers or for clients. The connection
+/// is closed once the node has proved its key.
 ///
 /// # Errors
-/// Why it does not: `TimedOut` after `time_limit`, `InvalidData` or `UnexpectedEof` when something else answers.
+/// The connection's error: `TimedOut` after `time_limit`, `InvalidData` or `UnexpectedEof` when something else answers.
 pub async fn listens(address: &str, key: PublicKey, time_limit: Duration) -> io::Result<()> {
     let config = tls::client_config(tls::only([key])).map_err(io::Error::other)?;
     timeout(time_limit, connect(address, &TlsConnector::from(config), time_limit)).await?.map(drop)
@@ -250,7 +250,8 @@ mod tests {
     use crate::v1::HelloRequest;
     use crate::v1::symbolon_client::SymbolonClient;
 
-    /// The identities that a channel reports of a server that shows one node's certificate and signs with `signer`'s key.
+    /// The identities that a channel reports of a server that shows one node's certificate and signs with `signer`'s
+    /// key.
     async fn observed(shown: &Identity, signer: &Identity) -> Vec<PublicKey> {
         let provider = Arc::new(default_provider());
         let key = provider.key_provider.load_private_key(tls::certificate(signer).unwrap().1).unwrap();

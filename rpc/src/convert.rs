@@ -1,6 +1,7 @@
 //! A [`Refusal`] as a gRPC status and back.
 //!
-//! The refusal travels whole and canonical in the status details; code and message are for those who read only these.
+//! The refusal is sent in its canonical encoding in the status details. The status code and message serve clients that
+//! do not decode those.
 
 use std::error::Error;
 
@@ -11,10 +12,10 @@ use tonic::{Code, ConnectError, Status, TimeoutExpired};
 
 /// Longest message in a status, bytes. A status travels in headers, of which a client takes 16 KiB.
 pub const STATUS_MESSAGE_BYTES: usize = 1024;
-/// Longest canonical refusal in a status, bytes. One that is longer travels without its details.
+/// Longest canonical refusal in a status, bytes. A longer refusal is sent without its details.
 pub const STATUS_DETAILS_BYTES: usize = 4096;
 
-/// A refusal as long as one that travels: whoever made it, people and logs get so much of it and no more.
+/// Truncates a refusal to the limits of a status, so that a remote party cannot flood a terminal or a log with it.
 #[must_use]
 pub fn bounded(mut refusal: Refusal) -> Refusal {
     refusal.message.truncate(refusal.message.floor_char_boundary(STATUS_MESSAGE_BYTES));
@@ -24,7 +25,7 @@ pub fn bounded(mut refusal: Refusal) -> Refusal {
     refusal
 }
 
-/// The status that carries a refusal.
+/// Converts a refusal to the gRPC status that carries it.
 #[must_use]
 pub fn to_status(refusal: &Refusal) -> Status {
     let refusal = bounded(refusal.clone());
@@ -32,7 +33,7 @@ pub fn to_status(refusal: &Refusal) -> Status {
     Status::with_details(Code::from_i32(refusal.code.row().grpc), refusal.to_string(), encoded)
 }
 
-/// The refusal in a status; for a status that carries none, what comes closest.
+/// Extracts the refusal from a status. A status that carries none is mapped to the closest error code.
 #[must_use]
 pub fn from_status(status: &Status) -> Refusal {
     if let Ok(refusal) = wire::decode(status.details()) {
@@ -45,7 +46,7 @@ pub fn from_status(status: &Status) -> Refusal {
         Code::DeadlineExceeded => ErrorCode::DeadlineExceeded,
         Code::ResourceExhausted => ErrorCode::Overloaded,
         Code::Unimplemented => ErrorCode::VersionUnknown,
-        // tonic says "cancelled", on both sides, when the time that a call was given is over.
+        // tonic says "cancelled", on both sides, when a call's deadline has passed.
         Code::Cancelled if !here || causes(status).any(|cause| cause.is::<TimeoutExpired>()) => {
             ErrorCode::DeadlineExceeded
         }
@@ -66,7 +67,7 @@ fn causes(status: &Status) -> impl Iterator<Item = &(dyn Error + 'static)> {
     std::iter::successors(status.source(), |&cause| cause.source())
 }
 
-/// The message with its causes: "transport error" alone helps nobody.
+/// The message of a status with its chain of causes: "transport error" alone helps nobody.
 fn text(status: &Status) -> String {
     let mut chain: Vec<String> = causes(status).map(ToString::to_string).collect();
     chain.dedup();

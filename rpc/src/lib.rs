@@ -1,18 +1,20 @@
-//! Floor 1: what crosses a connection, and the connection itself. No decisions are made here.
+//! The network layer of Symbolon: gRPC services, TLS, and HTTP helpers. It decides no client's permissions.
 //!
-//! - [`v1`]: messages and services generated from `proto/symbolon/v1` (what a client asks, what nodes say to each other).
-//! - [`tls`]: certificates made from node identities, pinned in both directions; TLS 1.3 only, post-quantum between nodes.
+//! - [`v1`]: messages and services generated from `proto/symbolon/v1` for clients and for peers.
+//! - [`tls`]: certificates made from node identities, pinned in both directions; TLS 1.3 only, post-quantum between
+//!   nodes.
 //! - [`serve`]: an accept loop with timeouts and limits.
 //! - [`anonymous`]: the memory budget of connections that have not authenticated.
 //! - [`connect`]: name resolution, and the channel for clients and peers.
-//! - [`stream`]: many requests for signatures in one call, as a server takes them.
+//! - [`stream`]: the server side of streamed signing requests.
 //! - [`dispatch`]: calls that run on another runtime than their connection.
 //! - [`bootstrap`]: how a caller without the genesis file shows that it knows the cluster id.
-//! - [`scrub`]: the finding of a damaged store.
+//! - [`scrub`]: the audit finding that reports a damaged store.
 //! - [`http`]: metrics and webhooks.
 //! - [`convert`]: a [`Refusal`](symbolon_protocol::error::Refusal) as a gRPC status and back.
 //!
-//! Everything inside a `bytes` field is canonical (`symbolon_protocol::wire`): whoever receives it decodes it there.
+//! Everything inside a `bytes` field has the canonical encoding of `symbolon_protocol::wire`, and is decoded with that
+//! module by its receiver.
 
 /// Generated from `proto/symbolon/v1`.
 #[allow(

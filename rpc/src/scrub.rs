@@ -1,5 +1,5 @@
 //! How a node tells a client that its scrub has found the store damaged. A [`Finding`] has no field for that, so both
-//! sides take its marks from here.
+//! sides use the marker values defined here.
 
 use symbolon_protocol::audit::question::Finding;
 
@@ -12,7 +12,7 @@ pub fn store_damage(what: String) -> Finding {
     Finding::new(KIND, RECORD, what)
 }
 
-/// Whether a finding is one of [`store_damage`].
+/// Whether a finding was made by [`store_damage`].
 #[must_use]
 pub fn is_store_damage(finding: &Finding) -> bool {
     finding.kind == KIND && finding.record == RECORD

@@ -28,40 +28,42 @@ use crate::anonymous::{self, Account, Admission, Budget};
 pub use crate::connect::{channel, listens};
 use crate::tls::{self, ALPN_H2};
 
-/// A connection is asked for a sign of life when it was silent for this long.
+/// How long a connection may be idle before an HTTP/2 keepalive ping is sent.
 pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
-/// A connection is closed when no sign of life came for this long after it was asked for.
+/// How long a keepalive ping may go unanswered before the connection is closed.
 pub const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// What one stream may have on the way, bytes.
+/// The HTTP/2 flow-control window of one stream, in bytes.
 pub const STREAM_WINDOW_BYTES: u32 = 1 << 20;
-/// What one connection may have on the way, bytes: more than one stream may, so that no stream blocks the others.
+/// The HTTP/2 flow-control window of one connection, in bytes. It exceeds that of a stream, so that no stream blocks
+/// the others.
 pub const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 
-/// Connections at once of one identity on a listener that asks for one: two streams, those of a start before, and room.
+/// The most concurrent connections of one identity on a listener that requires certificates: enough for a peer's two
+/// streams, those left from its previous run, and a margin.
 const MAX_PER_IDENTITY: usize = 16;
 
-/// Unfinished TLS handshakes of one listener. Each can buffer a message of 64 KiB.
+/// The most unfinished TLS handshakes on one listener. Each can buffer a message of 64 KiB.
 const MAX_HANDSHAKES: usize = 512;
-/// The headers of one call, bytes: gRPC's default.
+/// The largest header list of one call, in bytes: gRPC's default.
 const HEADER_BYTES: u32 = 8 << 10;
 
 /// Pause after a failed `accept`: out of file descriptors, it would fail again at once.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// What an HTTP/2 client says first, bytes.
+/// The length of the HTTP/2 client connection preface, in bytes.
 const PREFACE_BYTES: usize = 24;
 
-/// What a listener takes.
+/// A listener's limits on connections and handshakes.
 #[derive(Debug, Clone, Copy)]
 pub struct AcceptLimits {
-    /// Connections at once, handshakes included. More wait in the kernel's queue.
+    /// The most concurrent connections, handshakes included. More wait in the kernel's queue.
     pub max_connections: usize,
-    /// Connections at once from one IPv4 address or one IPv6 /64, handshakes included. More are closed.
+    /// The most concurrent connections from one IPv4 address or one IPv6 /64, handshakes included. More are closed.
     pub max_per_ip: usize,
-    /// Time for the TLS handshake, and as much again for the first words of HTTP/2.
+    /// The timeout for the TLS handshake, and again for the HTTP/2 connection preface.
     pub handshake_timeout: Duration,
 }
 
-/// Who is on the other side; handlers find it in `request.extensions()`.
+/// The remote end of a connection. Handlers find it in `request.extensions()`.
 #[derive(Debug, Clone)]
 pub struct PeerInfo {
     /// Where the connection comes from.
@@ -70,12 +72,12 @@ pub struct PeerInfo {
     pub peer: Option<PublicKey>,
     /// What the connection is charged to until it authenticates.
     pub account: Account,
-    /// Places for requests that come in streams: however many of these it opens, a connection has as many as it has for calls.
+    /// The permits for streamed requests. All of a connection's streams share them, so opening more streams gains none.
     pub(crate) permits: Arc<Semaphore>,
 }
 
-/// Connections of `listener` whose handshake is done. The stream yields no errors, and ends only with the runtime; the
-/// listener is closed when the stream is dropped.
+/// Accepts connections on `listener`, and yields those whose TLS handshake has finished. The stream yields no errors,
+/// and ends only with the runtime; the listener is closed when the stream is dropped.
 ///
 /// Call it inside a tokio runtime.
 pub fn incoming(
@@ -88,8 +90,9 @@ pub fn incoming(
     ReceiverStream::new(connections)
 }
 
-/// [`incoming`] for a listener that asks for no certificate. Each connection is [`anonymous`] until a handler
-/// authenticates its [`PeerInfo::account`]. The server needs the [`anonymous::Meter`] layer.
+/// Accepts connections as [`incoming`] does, for a listener that asks for no certificate. Each connection is
+/// [`anonymous`] until a handler authenticates its [`PeerInfo::account`]. The server needs the [`anonymous::Meter`]
+/// layer.
 pub fn incoming_anonymous(
     listener: TcpListener,
     acceptor: TlsAcceptor,
@@ -133,7 +136,7 @@ async fn accept_loop(
                 accepted
             }
             Err(error) => {
-                // Said once, not twenty times a second.
+                // Logged once, not twenty times a second.
                 if !std::mem::replace(&mut failing, true) {
                     tracing::warn!(%error, "cannot accept connections");
                 }
@@ -149,8 +152,8 @@ async fn accept_loop(
     }
 }
 
-/// Handshakes that are not finished. With more than `limit` of them the oldest is given up: strangers who say nothing take
-/// places from each other and not from those who speak.
+/// The unfinished handshakes. Beyond `limit` the oldest is aborted, so that silent connections displace each other and
+/// not the clients that complete a handshake.
 struct Handshakes {
     limit: usize,
     tasks: JoinSet<()>,
@@ -175,7 +178,7 @@ impl Handshakes {
     }
 }
 
-/// What becomes of an accepted connection.
+/// Turns an accepted TCP connection into a TLS connection for the server.
 #[derive(Clone)]
 struct Handshaker {
     acceptor: TlsAcceptor,
@@ -185,7 +188,7 @@ struct Handshaker {
 }
 
 impl Handshaker {
-    /// Shakes hands and hands the connection on.
+    /// Performs the TLS handshake, applies the limit per identity, and passes the connection to the server.
     async fn admit(self, tcp: TcpStream, remote: SocketAddr, slot: OwnedSemaphorePermit, source: Source<IpAddr>) {
         let (tls, peer) = match handshake(tcp, &self.acceptor, self.deadline).await {
             Ok(done) => done,
@@ -194,7 +197,7 @@ impl Handshaker {
                 return;
             }
         };
-        // One member must not take the places of the others.
+        // One member must not use up the connections that the others need.
         let identity = peer.map(|peer| self.identities.enter(*peer.as_bytes()));
         if identity.as_ref().is_some_and(Option::is_none) {
             tracing::debug!(%remote, "too many connections from this identity");
@@ -230,7 +233,7 @@ async fn handshake(
     Ok((tls, peer))
 }
 
-/// Connections per source, or per identity.
+/// Counts and limits the open connections of each source address, or of each identity.
 #[derive(Debug)]
 struct Sources<K> {
     limit: usize,
@@ -255,7 +258,7 @@ impl<K: Eq + Hash + Copy> Sources<K> {
     }
 }
 
-/// What counts as one source. Whoever has one IPv6 address has the whole /64.
+/// The source that an address counts towards. Whoever has one IPv6 address has the whole /64.
 fn source_of(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(v6) => IpAddr::V6(Ipv6Addr::from_bits(v6.to_bits() & !u128::from(u64::MAX))),
@@ -280,7 +283,7 @@ impl<K: Eq + Hash + Copy> Drop for Source<K> {
     }
 }
 
-/// The first words of HTTP/2 are due by a deadline: keepalive begins only behind them.
+/// The deadline for the HTTP/2 connection preface. Keepalive pings begin only after the preface.
 #[derive(Debug)]
 struct Preface {
     missing: usize,
@@ -354,13 +357,13 @@ impl AsyncWrite for Conn {
     }
 }
 
-/// Calls at the same time on one connection; further ones wait at the client.
+/// The most concurrent calls on one connection; further ones wait at the client.
 pub const MAX_STREAMS: u32 = 64;
-/// The same of requests in its streams.
+/// The most streamed requests that are in progress at once on one connection.
 pub const STREAMED: usize = MAX_STREAMS as usize;
 
-/// A server with the settings of these connections, for [`incoming`]. Without its keepalive a client that vanished would
-/// hold its slot for ever.
+/// A server with the settings of these connections, for [`incoming`]. Without its keepalive a client that vanished
+/// would hold its slot for ever.
 #[must_use]
 pub fn server() -> Server {
     Server::builder()

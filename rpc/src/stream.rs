@@ -1,4 +1,4 @@
-//! Many requests for signatures in one call, as a server takes them: each is answered like a call of its own.
+//! The server side of streamed signing requests. Each is answered like a call of its own.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,10 +14,11 @@ use crate::anonymous::Account;
 use crate::serve::PeerInfo;
 use crate::v1::{NumberedCall, NumberedReply, Refused, SignCall, SignReply};
 
-/// Replies, as they are ready.
+/// The stream of replies, in the order in which they become ready.
 pub type Replies = Pin<Box<dyn Stream<Item = Result<NumberedReply, Status>> + Send>>;
 
-/// A reply keeps the place of its request until it is sent: whoever does not read is not listened to either.
+/// The queue of finished replies. Each holds its request's permit until it is sent, so a client that does not read its
+/// replies gets no more requests read.
 type Ready = mpsc::UnboundedSender<(Result<NumberedReply, Status>, OwnedSemaphorePermit)>;
 
 impl NumberedReply {
@@ -30,7 +31,7 @@ impl NumberedReply {
         Self { number, reply: result.ok(), refused }
     }
 
-    /// How a call of its own would have ended.
+    /// Converts the reply to the result that a unary call would have had.
     ///
     /// # Errors
     /// The status of a request that was refused.
@@ -70,7 +71,7 @@ where
     }
 }
 
-/// The work ends when these are dropped.
+/// Starts answering a stream of requests. Dropping the returned stream cancels the work.
 fn replies<F>(
     calls: impl Stream<Item = Result<NumberedCall, Status>> + Send + Unpin + 'static,
     permits: Arc<Semaphore>,
@@ -98,7 +99,7 @@ async fn work<F>(
     F: Future<Output = Result<SignReply, Status>> + Send + 'static,
 {
     let mut working = JoinSet::new();
-    // The place comes first: what is not read yet takes no memory here.
+    // The permit comes first: a request that has not been read takes no memory here.
     while let Ok(permit) = Arc::clone(&permits).acquire_owned().await
         && let Some(call) = calls.next().await
     {
@@ -112,7 +113,7 @@ async fn work<F>(
         working.spawn(async move {
             let result =
                 signed.await.unwrap_or_else(|_| Err(Status::deadline_exceeded("the request timed out")));
-            // Somebody who went away does not need to know.
+            // A failed send means that the client has gone.
             let _ = ready.send((Ok(NumberedReply::new(number, result)), permit));
         });
         while working.try_join_next().is_some() {}

@@ -1,11 +1,10 @@
 //! TLS 1.3 with keys pinned by identity: no authority, no names, no dates.
 //!
 //! A node's certificate is made from its identity and signed by itself; it is only the envelope in which TLS carries an
-//! Ed25519 key. Each side asks one question: is this key allowed here? The handshake signature proves that the other side
-//! holds it. Between nodes only X25519MLKEM768 is spoken; clients may fall back to X25519 or P-256.
-//! Sessions are never resumed, so
-//! every connection asks the question anew. A key that is no longer allowed keeps the connections that it already has:
-//! whoever changes the set closes them.
+//! Ed25519 key. Each side asks one question: is this key allowed here? The handshake signature proves that the other
+//! side holds it. Nodes use only X25519MLKEM768 with each other; clients may fall back to X25519 or P-256. Sessions are
+//! never resumed, so every connection is checked anew. A key that is no longer allowed keeps the connections that it
+//! already has: whoever changes the set must close them.
 //!
 //! Clients that cannot pin an Ed25519 key get a P-256 certificate that the identity signed: see [`trust_anchor`].
 
@@ -46,7 +45,7 @@ const ED25519_SPKI: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 
 
 const BETWEEN_NODES: &[&dyn SupportedKxGroup] = &[kx_group::X25519MLKEM768];
 const TO_CLIENTS: &[&dyn SupportedKxGroup] = &[kx_group::X25519MLKEM768, kx_group::X25519];
-/// Older releases of the gRPC C core offer only P-256.
+/// The key exchanges accepted from clients. Older releases of the gRPC C core offer only P-256.
 const FROM_CLIENTS: &[&dyn SupportedKxGroup] = &[kx_group::X25519MLKEM768, kx_group::X25519, kx_group::SECP256R1];
 
 /// Whether a key may be on the other side. Asked in every handshake, so that the answer may change while a node runs.
@@ -58,7 +57,7 @@ pub fn only(keys: impl IntoIterator<Item = PublicKey>) -> Allowed {
     Arc::new(move |key| keys.contains(key))
 }
 
-/// Why no TLS configuration, or no key of the other side, could be had.
+/// A failure to build a TLS configuration, or to extract the other side's key.
 #[derive(Debug)]
 pub enum TlsError {
     /// The certificate could not be made.
@@ -127,7 +126,8 @@ impl rcgen::SigningKey for CertificateSigner {
     }
 }
 
-/// The dates are fixed and far apart: membership decides whether a key is trusted, not the clock.
+/// The parameters that all certificates share. The dates are fixed and far apart: membership decides whether a key is
+/// trusted, not the clock.
 fn parameters(common_name: &str, dns_names: Vec<String>) -> Result<rcgen::CertificateParams, TlsError> {
     let mut params = rcgen::CertificateParams::new(dns_names)?;
     params.distinguished_name = rcgen::DistinguishedName::new();
@@ -165,8 +165,8 @@ pub fn peer_key(certificates: &[CertificateDer<'_>]) -> Result<PublicKey, TlsErr
 
 /// Accepts exactly the certificates whose key is allowed, from servers and from clients alike.
 ///
-/// The certificate's own signature, names and dates are not looked at: the handshake signature, by the pinned key and over
-/// this very handshake, proves more.
+/// The certificate's own signature, names and dates are not looked at: the handshake signature, by the pinned key and
+/// over this very handshake, proves more.
 pub struct PinnedKeys {
     allowed: Allowed,
     algorithms: WebPkiSupportedAlgorithms,
@@ -196,7 +196,7 @@ impl fmt::Debug for PinnedKeys {
     }
 }
 
-/// Never reached, since no configuration offers TLS 1.2.
+/// The error for a TLS 1.2 signature. It is never returned, since no configuration offers TLS 1.2.
 fn no_tls12() -> rustls::Error {
     rustls::Error::General("TLS 1.2 is not supported".to_owned())
 }
@@ -316,7 +316,7 @@ fn finish_client(mut config: ClientConfig) -> Arc<ClientConfig> {
     Arc::new(config)
 }
 
-/// For the listener that other nodes connect to: a certificate with an allowed key is mandatory.
+/// The TLS configuration of the listener that other nodes connect to: a certificate with an allowed key is mandatory.
 ///
 /// # Errors
 /// [`TlsError`] when the certificate or the configuration cannot be made.
@@ -328,12 +328,12 @@ pub fn peer_server_config(identity: &Identity, allowed: Allowed) -> Result<Arc<S
     Ok(finish_server(builder.with_single_cert(vec![certificate], key)?))
 }
 
-/// What a node shows to the nodes that it connects to, also to ones that it comes to know later.
+/// The certificate and key that a node presents to the peers that it dials, including those that join later.
 #[derive(Clone)]
 pub struct PeerCredentials(Arc<CertifiedKey>);
 
 impl PeerCredentials {
-    /// Of an identity.
+    /// Makes the credentials of an identity.
     ///
     /// # Errors
     /// [`TlsError`] when the certificate cannot be made.
@@ -343,7 +343,7 @@ impl PeerCredentials {
         Ok(Self(Arc::new(certified)))
     }
 
-    /// For a connection to another node, which must be exactly `expected`.
+    /// The TLS configuration for a connection to another node, which must be exactly `expected`.
     ///
     /// # Errors
     /// [`TlsError`] when the configuration cannot be made.
@@ -354,7 +354,7 @@ impl PeerCredentials {
     }
 }
 
-/// For one connection to another node, which must be exactly `expected`.
+/// The TLS configuration for a single connection to another node, which must be exactly `expected`.
 ///
 /// # Errors
 /// [`TlsError`] when the certificate or the configuration cannot be made.
@@ -362,7 +362,8 @@ pub fn peer_client_config(identity: &Identity, expected: PublicKey) -> Result<Ar
     PeerCredentials::new(identity)?.to(expected)
 }
 
-/// For the listener that clients connect to: they show no certificate, each of their requests is signed.
+/// The TLS configuration of the listener that clients connect to. They present no certificate, because each of their
+/// requests is signed.
 ///
 /// # Errors
 /// [`TlsError`] when the certificate or the configuration cannot be made.
@@ -373,7 +374,7 @@ pub fn client_server_config(identity: &Identity) -> Result<Arc<ServerConfig>, Tl
     Ok(finish_server(builder.with_no_client_auth().with_cert_resolver(certificates)))
 }
 
-/// For a client: the server must be one of the allowed nodes.
+/// The TLS configuration of a client: the server must be one of the allowed nodes.
 ///
 /// # Errors
 /// [`TlsError`] when the configuration cannot be made.

@@ -1,5 +1,5 @@
-//! A Byzantine node: it follows the protocol with one hand and says what it likes with the other, over the real codec, something
-//! else to each receiver. It has the identity and the shares of one node, and what it heard; nothing else.
+//! A Byzantine node: it follows the protocol with one hand and says what it likes with the other, over the real codec,
+//! something else to each receiver. It has the identity and the shares of one node, and what it heard; nothing else.
 //!
 //! What it lies as ([`Part`]) is drawn from the seed, so that an attack is also met alone.
 

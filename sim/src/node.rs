@@ -393,8 +393,8 @@ impl Node {
         }
     }
 
-    /// Has a payload ordered, by whoever leads; repeated until it is applied here or the timeout has passed. Votes and requests
-    /// are idempotent, so it may be ordered more than once.
+    /// Has a payload ordered, by whoever leads; repeated until it is applied here or the timeout has passed. Votes and
+    /// requests are idempotent, so it may be ordered more than once.
     fn propose(&mut self, env: &mut Env<'_>, payload: &Payload, timeout_ms: u64) -> Digest {
         let bytes = encode(payload);
         let digest = payload_digest(&bytes);

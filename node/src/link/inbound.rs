@@ -1,5 +1,5 @@
-//! Answering the peers. Each has one live stream on each lane: a newer one takes the place of the one before, which may have
-//! died unseen.
+//! Serves the peers' calls. Each peer has one live stream on each lane: a new stream replaces the previous one, which
+//! may have died unnoticed.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -22,20 +22,20 @@ use crate::core::consensus::boots::Arrival;
 use crate::core::lock;
 use crate::core::types::Lane;
 
-/// So many bytes of an answer that is not sent yet take the room of a call.
+/// An unsent answer holds one more of its peer's permits for each multiple of this size.
 const BYTES_PER_PERMIT: usize = 16 * 1024;
-/// Frames that wait for a slow peer.
+/// The most frames that are queued for a slow peer.
 const FRAMES: usize = 4;
 
-/// An answer, with the room that it takes until it is sent.
+/// An answer, with the permits that it holds until it is sent.
 type Answered = (Item, OwnedSemaphorePermit);
 
-/// Whoever answers calls of peers.
+/// The handler of the peers' calls.
 pub trait Answering: Clone + Send + Sync + 'static {
-    /// A peer opened a stream and says which boot it is.
+    /// Checks the boot that a peer presents when it opens a stream.
     ///
     /// # Errors
-    /// [`Refusal`] when its store is older than what this node saw of it.
+    /// [`Refusal`] when the peer's store is older than one that it presented before.
     fn greet(&self, from: NodeId, arrival: Arrival) -> impl Future<Output = Result<(), Refusal>> + Send;
 
     /// The runtime on which a call is answered.
@@ -43,11 +43,11 @@ pub trait Answering: Clone + Send + Sync + 'static {
         Handle::current()
     }
 
-    /// Answers a call.
+    /// Answers one encoded call from an authenticated peer.
     fn answer(&self, from: NodeId, lane: Lane, call: Vec<u8>) -> impl Future<Output = Vec<u8>> + Send;
 }
 
-/// The peer service.
+/// The gRPC service that peers call.
 pub struct PeerService<A> {
     peers: Peers,
     cluster: ClusterId,
@@ -57,7 +57,7 @@ pub struct PeerService<A> {
 }
 
 impl<A: Answering> PeerService<A> {
-    /// The service, ready to be served.
+    /// Creates the service, with its limits on message size.
     pub fn server(peers: Peers, cluster: ClusterId, arrival: Arrival, answering: A) -> PeerServer<Self> {
         PeerServer::new(Self { peers, cluster, arrival, answering, live: Live::default() })
             .max_decoding_message_size(FRAME_BYTES)
@@ -104,11 +104,11 @@ impl<A: Answering> Peer for PeerService<A> {
     }
 }
 
-/// What is open of one peer on one lane.
+/// The live stream of one peer on one lane.
 struct Open {
-    /// Dropped when a newer stream takes the place of this one, which ends it.
+    /// Dropped when a newer stream replaces this one, which ends it.
     _stream: oneshot::Sender<()>,
-    /// Room for calls: that of the peer, so that a new stream brings none.
+    /// The permits for open calls. They outlive the stream, so that a peer gains none by opening a new one.
     permits: Arc<Semaphore>,
 }
 
@@ -117,7 +117,8 @@ struct Open {
 struct Live(Mutex<BTreeMap<(NodeId, Lane), Open>>);
 
 impl Live {
-    /// Begins a stream and ends the one before. Gives room for calls, and what completes when this stream is replaced.
+    /// Registers a stream and ends its predecessor. Returns the peer's permits, and a future that completes when this
+    /// stream is replaced.
     fn begin(&self, from: NodeId, lane: Lane) -> (Arc<Semaphore>, oneshot::Receiver<()>) {
         let (stream, replaced) = oneshot::channel();
         let mut live = lock(&self.0);
@@ -128,7 +129,7 @@ impl Live {
     }
 }
 
-/// One stream of a peer.
+/// The task that serves one stream of a peer.
 struct Serving<A> {
     answering: A,
     peers: Peers,
@@ -138,7 +139,7 @@ struct Serving<A> {
 }
 
 impl<A: Answering> Serving<A> {
-    /// Serves until the stream ends or is replaced, or the peer is none any more.
+    /// Serves until the stream ends or is replaced, or the peer leaves the cluster.
     async fn run(
         self,
         calls: Streaming<Frame>,
@@ -150,7 +151,7 @@ impl<A: Answering> Serving<A> {
         let sender = sending.abort_handle();
         let served = async {
             self.answer_all(calls, answers).await;
-            // What was asked before the peer stopped asking is still answered.
+            // Calls that arrived before the peer closed its side are still answered.
             let _ = sending.await;
         };
         tokio::select! {
@@ -182,7 +183,7 @@ impl<A: Answering> Serving<A> {
                 let permits = Arc::clone(&self.permits);
                 self.answering.runtime_for(lane, &item.payload).spawn(async move {
                     let payload = answering.answer(from, lane, item.payload.to_vec()).await;
-                    // Who asks for much and does not read it gets no more: else it could fill the memory of this node.
+                    // Drop the answer if the peer has too many unread ones, or it could fill this node's memory.
                     let more = u32::try_from(payload.len() / BYTES_PER_PERMIT).unwrap_or(u32::MAX);
                     let Ok(more) = permits.try_acquire_many_owned(more) else { return };
                     permit.merge(more);

@@ -1,4 +1,4 @@
-//! The way to the peers over the network: two long-lived streams to each, mutually authenticated and encrypted.
+//! The network transport between nodes: two long-lived streams to each peer, mutually authenticated and encrypted.
 //!
 //! [`outbound`] dials and calls, [`inbound`] answers. A call is an item with a number; many items share one frame.
 
@@ -21,14 +21,14 @@ use tokio::sync::watch;
 
 use crate::core::consensus::boots::Arrival;
 
-/// Calls that may wait for an answer on one stream.
+/// The most calls that may wait for an answer on one stream.
 pub const CALLS_OPEN: usize = 4096;
-/// Items in one frame.
+/// The most calls or answers in one frame.
 pub const ITEMS_PER_FRAME: usize = 128;
-/// One frame, bytes: an item of full size and its framing.
+/// The largest frame, in bytes: an item of full size and its framing.
 pub const FRAME_BYTES: usize = symbolon_protocol::limits::PEER_ITEM_BYTES + 64 * 1024;
 
-/// What this node says of itself when a stream opens.
+/// The hello that this node sends when a stream opens: its cluster, versions and boot.
 #[must_use]
 pub fn hello(cluster: &ClusterId, arrival: Arrival) -> PeerHello {
     PeerHello {
@@ -43,10 +43,10 @@ pub fn hello(cluster: &ClusterId, arrival: Arrival) -> PeerHello {
     }
 }
 
-/// Checks what a peer says of itself. Gives what it says of its start.
+/// Checks a peer's hello, and returns the boot that it presents.
 ///
 /// # Errors
-/// [`Refusal`] when it is of another cluster or speaks no common version.
+/// [`Refusal`] when the peer belongs to another cluster, has no protocol version in common, or sent a malformed boot.
 pub fn check_hello(cluster: &ClusterId, theirs: &PeerHello) -> Result<Arrival, Refusal> {
     if theirs.cluster_id.as_ref() != cluster.as_bytes() {
         return Err(Refusal::new(ErrorCode::WrongCluster, "the peer belongs to another cluster"));
@@ -62,43 +62,43 @@ pub fn check_hello(cluster: &ClusterId, theirs: &PeerHello) -> Result<Arrival, R
     Ok(Arrival { boot: decode(&theirs.boot)?, entries: theirs.entries, lineage })
 }
 
-/// The member with an identity.
+/// Finds the member that has this identity key.
 #[must_use]
 pub fn member_with(members: &BTreeMap<NodeId, Member>, key: &PublicKey) -> Option<NodeId> {
     members.iter().find(|(_, member)| member.key == *key).map(|(id, _)| *id)
 }
 
-/// Who the peers are now. Clones are handles to the same knowledge.
+/// The current set of peers. Clones share the set.
 #[derive(Debug, Clone)]
 pub struct Peers(watch::Sender<Arc<BTreeMap<NodeId, Member>>>);
 
 impl Peers {
-    /// These, to begin with.
+    /// Creates the set with its initial peers.
     #[must_use]
     pub fn new(peers: BTreeMap<NodeId, Member>) -> Self {
         Self(watch::Sender::new(Arc::new(peers)))
     }
-    /// These from now on.
+    /// Replaces the set of peers.
     pub fn set(&self, peers: BTreeMap<NodeId, Member>) {
         self.0.send_replace(Arc::new(peers));
     }
-    /// All of them.
+    /// Returns the current peers.
     #[must_use]
     pub fn all(&self) -> Arc<BTreeMap<NodeId, Member>> {
         Arc::clone(&self.0.borrow())
     }
-    /// The peer with an identity.
+    /// Finds the peer that has this identity key.
     #[must_use]
     pub fn with(&self, key: &PublicKey) -> Option<NodeId> {
         member_with(&self.all(), key)
     }
-    /// For TLS: a key is allowed as long as it is that of a peer.
+    /// Returns the TLS predicate that allows a key for as long as it belongs to a peer.
     #[must_use]
     pub fn allowed(&self) -> tls::Allowed {
         let peers = self.clone();
         Arc::new(move |key: &PublicKey| peers.with(key).is_some())
     }
-    /// Completes when a node is no peer any more.
+    /// Completes when a node is no longer a peer.
     pub async fn left(&self, node: NodeId) {
         // The sender lives as long as this handle, so waiting ends for one reason only.
         let _ = self.0.subscribe().wait_for(|peers| !peers.contains_key(&node)).await;

@@ -30,9 +30,10 @@ use crate::core::lock;
 use crate::core::types::{Lane, LinkError, Transport};
 use crate::store::Store;
 
-/// For TCP and TLS: two round trips, and time for a lost packet.
+/// The timeout for TCP and TLS: two round trips, and time for a lost packet.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
-/// For connecting and exchanging hellos, which the peer syncs to disk. Resolving the name has its own timeout.
+/// The timeout for connecting and exchanging hellos, which the peer syncs to disk. Resolving the name has its own
+/// timeout.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(6);
 
 type Answer = oneshot::Sender<Result<Vec<u8>, LinkError>>;
@@ -42,7 +43,7 @@ struct Call {
     answer: Answer,
 }
 
-/// The stream to a peer on one lane. Dropped, it ends.
+/// The stream to a peer on one lane. Dropping it ends its task.
 struct PeerStream {
     address: String,
     calls: mpsc::Sender<Call>,
@@ -67,7 +68,7 @@ pub struct Links {
     dial: Arc<Dial>,
 }
 
-/// What every dialling task needs.
+/// The task that keeps the stream to one peer on one lane open.
 struct Dialler<S> {
     boots: PeerBoots<S>,
     /// The only runtime that may change `boots`.
@@ -84,11 +85,11 @@ struct Dialler<S> {
 }
 
 impl Links {
-    /// Dials nobody yet: whom, it is told ([`Transport::follow`]), and `peers` with it. The work lane runs on `workers`, and
-    /// the Raft lane on the caller's runtime.
+    /// Creates the transport without dialling anyone. [`Transport::follow`] names the peers, and updates `peers` too.
+    /// The work lane runs on `workers`, and the Raft lane on the caller's runtime.
     ///
     /// # Errors
-    /// When the identity makes no TLS configuration.
+    /// When no TLS certificate can be made from the identity.
     pub fn new<S: Store>(
         identity: &Identity,
         cluster: ClusterId,
@@ -173,14 +174,14 @@ impl Transport for Links {
 }
 
 impl<S: Store> Dialler<S> {
-    /// Opens the stream again and again until the node stops.
+    /// Keeps the stream open, redialling with backoff, until the node stops.
     async fn run(self, mut queue: mpsc::Receiver<Call>) {
         let mut pause = Duration::from_millis(20);
         let mut is_reported = false;
         loop {
             // Outside the timeout below. The channel reuses the result, or reports the error.
             let _ = connect::resolve(&self.address).await;
-            // The library below fails on some headers that a peer may answer with: that ends the try and not this task.
+            // The gRPC library panics on some response headers. That must end only this attempt, not the task.
             let opening = AssertUnwindSafe(self.open()).catch_unwind();
             let opened = tokio::time::timeout(OPEN_TIMEOUT, opening).await;
             let opened = opened.map(|opened| opened.unwrap_or_else(|_| Err(unreachable("the answer cannot be read"))));
@@ -197,7 +198,7 @@ impl<S: Store> Dialler<S> {
                     let Some(why) = why else { return };
                     tracing::info!(peer = %self.peer, lane = ?self.lane, %why, "peer stream closed");
                 }
-                // A peer that refuses this node as stale says what its operator must know.
+                // The operator must learn of a quarantine, so the first one is logged as an error.
                 Ok(Err(error)) if quarantined && !std::mem::replace(&mut is_reported, true) => {
                     tracing::error!(peer = %self.peer, %error, "peer connection rejected: one side has put the other in quarantine");
                 }
@@ -206,7 +207,7 @@ impl<S: Store> Dialler<S> {
                 }
                 Err(_) => tracing::debug!(peer = %self.peer, lane = ?self.lane, "peer connection timed out"),
             }
-            // Whoever waits for a stream that broke is told at once.
+            // Calls that were queued for the broken stream fail at once.
             while let Ok(call) = queue.try_recv() {
                 let _ = call.answer.send(Err(LinkError(format!("node {} is not connected", self.peer))));
             }
@@ -234,7 +235,7 @@ impl<S: Store> Dialler<S> {
         let first = answers.message().await.map_err(|status| from_status(&status))?;
         let theirs = first.and_then(|frame| frame.hello).ok_or_else(|| unreachable("the peer did not say hello"))?;
         let arrival = check_hello(&self.cluster, &theirs)?;
-        // Dialled or dialling: a peer that went back in time gets nothing of this node.
+        // A peer whose store was rolled back is refused whichever side dialled.
         let boots = self.boots.clone();
         let peer = self.peer;
         run_on(&self.control, async move { boots.was_dialled(peer, arrival, before).await }).await.map_err(
@@ -251,7 +252,7 @@ fn unreachable(why: &str) -> Refusal {
     Refusal::new(ErrorCode::Unreachable, why)
 }
 
-/// Carries calls out and answers back until the stream breaks (why) or the node stops (none).
+/// Sends calls and delivers their answers. Returns why the stream broke, or `None` when the node stops.
 async fn carry(
     queue: &mut mpsc::Receiver<Call>,
     frames: mpsc::Sender<Frame>,

@@ -8,9 +8,10 @@ use super::pkcs11::DEFAULT_KEY_LABEL;
 use super::tpm::DEFAULT_TCTI;
 use super::{PassphraseSource, Pkcs11, Seal, Tpm};
 
-/// Set on each flag: `next_help_heading` would also apply to the flags that follow these in a command.
+/// The help heading of the sealing flags. It is set on each flag: `next_help_heading` would also apply to the flags
+/// that follow these in a command.
 const HEADING: &str = "Sealing";
-/// The limit of tpm2-tools for one policy.
+/// The most PCRs in one policy, which is a limit of tpm2-tools.
 const MAX_PCRS: usize = 8;
 const RESETTABLE_PCRS: [u8; 2] = [16, 23];
 
@@ -51,10 +52,10 @@ pub struct SealArgs {
 }
 
 impl SealArgs {
-    /// The seal that was asked for, if any. What is probably a mistake goes to `warn`.
+    /// Returns the seal that the flags select, if any. Likely mistakes are reported to `warn`.
     ///
     /// # Errors
-    /// When a flag belongs to another method, or a secret stands in place of its file.
+    /// When a flag belongs to another method, or a secret was given instead of the path of its file.
     pub fn seal(self, warn: impl Fn(&str)) -> Result<Option<Seal>, String> {
         if self.pkcs11.is_none()
             && (self.pkcs11_token.is_some() || self.pkcs11_key.is_some() || self.pin_file.is_some())

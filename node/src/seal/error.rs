@@ -9,12 +9,12 @@ use symbolon_files::secret;
 /// What went wrong while sealing, unsealing or keeping the key slots.
 #[derive(Debug)]
 pub enum SealError {
-    /// A file that must be new is there already.
+    /// A file that was to be created already exists.
     AlreadyExists {
         /// The file.
         path: PathBuf,
     },
-    /// Something that cannot happen; a bug of ours.
+    /// An internal invariant was violated, which is a bug.
     Bug {
         /// What happened.
         what: &'static str,
@@ -30,7 +30,7 @@ pub enum SealError {
         action: &'static str,
         /// The file or directory.
         path: PathBuf,
-        /// Why.
+        /// The operating system's error.
         source: io::Error,
     },
     /// A key file of the wrong length.
@@ -42,19 +42,19 @@ pub enum SealError {
     Missing {
         /// The file.
         path: PathBuf,
-        /// What it is, as in "the {what}".
+        /// The kind of file, as in "the {what}".
         what: &'static str,
     },
-    /// The open slot file has another name now.
+    /// The slot file was moved or renamed while it was open.
     SlotFileMoved {
-        /// Where it was.
+        /// The path at which the file was opened.
         path: PathBuf,
     },
     /// The path of a passphrase names no file, and may be the passphrase itself.
     NoSecretFile(secret::Missing),
     /// A secret is not in a regular file.
     NotAFile {
-        /// The path.
+        /// The path that was given for the secret.
         path: PathBuf,
     },
     /// The parameter file of the passphrase cannot be understood.
@@ -66,16 +66,16 @@ pub enum SealError {
     PassphrasesDiffer,
     /// A passphrase that is empty or too long.
     PassphraseUnusable {
-        /// Where it came from: a path, or "the terminal".
+        /// Where the passphrase came from: a path, or "the terminal".
         origin: String,
-        /// What is wrong with it.
+        /// What is wrong with the passphrase.
         why: &'static str,
     },
     /// A secret file that others may read or change.
     Permissions {
         /// The file.
         path: PathBuf,
-        /// Its permission bits.
+        /// The file's permission bits.
         mode: u32,
     },
     /// The operating system gave no randomness.
@@ -92,7 +92,7 @@ pub enum SealError {
         /// The record, in hexadecimal.
         record: String,
     },
-    /// A sealed record that does not open.
+    /// A sealed record fails authentication: it is damaged, or was sealed under another key.
     RecordUnreadable,
     /// A sequence number below the stored one.
     SequenceBackwards {
@@ -108,7 +108,7 @@ pub enum SealError {
         /// The slot file.
         path: PathBuf,
     },
-    /// Both copies of a slot open, have the same generation and say different things; or one record has
+    /// Both copies of a slot decrypt and have the same generation, but their contents differ; or one record has
     /// two slots.
     SlotContradiction {
         /// The slot file.
@@ -125,12 +125,12 @@ pub enum SealError {
     SlotFileForeign {
         /// The slot file.
         path: PathBuf,
-        /// The node it belongs to.
+        /// The node that the file belongs to.
         node: u16,
-        /// The cluster it belongs to, in hexadecimal.
+        /// The cluster that the file belongs to, in hexadecimal.
         cluster: String,
     },
-    /// No further slot can be made.
+    /// The slot file has reached its maximum number of slots.
     SlotFileFull {
         /// The slot file.
         path: PathBuf,
@@ -149,7 +149,7 @@ pub enum SealError {
     },
     /// The passphrase could not be read from the terminal.
     Terminal {
-        /// Why.
+        /// The terminal's I/O error.
         source: io::Error,
     },
     /// A file of a format that this release does not know.
@@ -171,7 +171,7 @@ pub enum SealError {
     },
 }
 
-/// What remains to do when the slots themselves are gone: nobody can bring a wrapping key back, but the
+/// The advice for lost slots: nobody can bring a wrapping key back, but the
 /// cluster can give another node new shares.
 const REPLACE_NODE: &str = "the shares sealed under it are lost here, not in the cluster: check the disk, \
      keep this directory as evidence, and replace this node (`symbolon member replace`)";

@@ -14,7 +14,7 @@ use super::error::SealError;
 /// Permission bits of every file made here.
 pub(super) const PRIVATE_MODE: u32 = 0o600;
 
-/// Turns an I/O error into ours; for `map_err`.
+/// Returns a function for `map_err` that wraps an I/O error in [`SealError::Io`].
 pub(super) fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SealError {
     move |source| SealError::Io { action, path: path.to_owned(), source }
 }
@@ -38,7 +38,7 @@ pub(crate) fn read_private(
     max: usize,
 ) -> Result<Option<Zeroizing<Vec<u8>>>, SealError> {
     let file = File::open(path).map_err(open_error(path, what))?;
-    // Asked of the open file, so that the answer is about the bytes that are read.
+    // Examine the open file, not its path, so that it cannot be swapped between the check and the read.
     let metadata = file.metadata().map_err(io_error("examine", path))?;
     if !metadata.is_file() {
         return Err(SealError::NotAFile { path: path.to_owned() });
@@ -85,7 +85,8 @@ pub(super) fn sync_parent(path: &Path) -> Result<(), SealError> {
     File::open(&parent).and_then(|directory| directory.sync_all()).map_err(io_error("sync the directory", &parent))
 }
 
-/// As [`io_error`] for opening a file that must exist; `what` names it when it is missing.
+/// Returns a function for `map_err` that wraps the error of opening a required file; `what` names the file if it is
+/// missing.
 pub(super) fn open_error(path: &Path, what: &'static str) -> impl FnOnce(io::Error) -> SealError {
     move |error| match error.kind() {
         io::ErrorKind::NotFound => SealError::Missing { path: path.to_owned(), what },

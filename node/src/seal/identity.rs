@@ -1,4 +1,5 @@
-//! A node's identity file: plain, or sealed. A sealed one has three lines: a header, the public key and the sealed seed.
+//! A node's identity file: plain, or sealed. A sealed one has three lines: a header, the public key and the sealed
+//! seed.
 
 use std::io::Read as _;
 use std::path::Path;
@@ -16,18 +17,18 @@ use crate::setup::read_identity;
 pub enum IdentityFile {
     /// An identity in any format that clients accept too.
     Plain(Identity),
-    /// One that needs the seal key.
+    /// An identity that only the seal key opens.
     Sealed(SealedIdentity),
 }
 
-/// A seed, encrypted under the seal key.
+/// An identity's public key, and its seed encrypted under the seal key.
 pub struct SealedIdentity {
     public: PublicKey,
     record: Vec<u8>,
 }
 
 impl IdentityFile {
-    /// Reads either kind.
+    /// Reads a plain or a sealed identity file.
     ///
     /// # Errors
     /// When the file cannot be read, or is damaged.
@@ -76,7 +77,7 @@ impl SealedIdentity {
         Some(Self { public, record: hex::decode(record).ok()? })
     }
 
-    /// None if it is damaged, or sealed under another key.
+    /// Decrypts the identity; `None` if it is damaged, or was sealed under another key.
     #[must_use]
     pub fn open(&self, seal: &SealKey) -> Option<Identity> {
         let seed = open_record(&seal.records_key().ok()?, self.public.as_bytes(), &self.record).ok()?;

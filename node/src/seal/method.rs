@@ -32,7 +32,7 @@ impl SealMethod {
     /// Every method.
     pub const ALL: [Self; 4] = [Self::KeyFile, Self::Passphrase, Self::Pkcs11, Self::Tpm];
 
-    /// Its name in the configuration.
+    /// The method's name in the configuration.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -43,7 +43,7 @@ impl SealMethod {
         }
     }
 
-    /// Its file in the data directory.
+    /// The name of the method's file in the data directory.
     #[must_use]
     pub const fn file_name(self) -> &'static str {
         match self {
@@ -58,24 +58,24 @@ impl SealMethod {
 /// A sealing method with its settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Seal {
-    /// The file is the seal key.
+    /// The seal file holds the seal key itself.
     KeyFile,
-    /// The file has the parameters that derive the seal key from a passphrase.
+    /// The seal file holds the parameters that derive the seal key from a passphrase.
     Passphrase(PassphraseSource),
-    /// The file has the seal key, encrypted by a key in a token.
+    /// The seal file holds the seal key, encrypted by a key in a token.
     Pkcs11(Pkcs11),
-    /// The file has the seal key, sealed to a TPM.
+    /// The seal file holds the seal key, sealed to a TPM.
     Tpm(Tpm),
 }
 
 /// Hardware that wraps a seal key. Errors are messages for the operator.
 pub(super) trait Device {
-    /// What is kept on disk.
+    /// The wrapped seal key, as it is kept on disk.
     type Wrapped: Serialize + DeserializeOwned;
 
     fn wrap(&self, root: &Secret32) -> Result<Self::Wrapped, String>;
 
-    /// `data` is the node's directory, once the seal is in use.
+    /// Recovers the seal key. `data` is the node's directory, once the seal is in use.
     fn unwrap_key(&self, wrapped: &Self::Wrapped, data: Option<&Path>) -> Result<Secret32, String>;
 }
 
@@ -86,7 +86,7 @@ struct WrappedFile<T> {
 }
 
 impl Seal {
-    /// Its name in the configuration.
+    /// This seal's method, without its settings.
     #[must_use]
     pub const fn method(&self) -> SealMethod {
         match self {

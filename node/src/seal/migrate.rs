@@ -1,4 +1,5 @@
-//! `symbolond seal migrate`: puts a stopped node under a new seal key. Shares keep their own keys, so the store is not touched.
+//! `symbolond seal migrate`: puts a stopped node under a new seal key. Shares keep their own keys, so the store is not
+//! touched.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -23,7 +24,7 @@ const SETTINGS: [&str; 5] = ["seal", "seal_key", "passphrase_file", "pkcs11", "t
 /// # Errors
 /// A message for the operator, which says whether anything was changed.
 pub fn migrate(config_path: &Path, target: &Seal) -> Result<String, String> {
-    // Unlike a node, this has no log for what could not be hardened.
+    // Unlike a node, this command has no log in which to warn of incomplete hardening.
     drop(harden_process());
     let data = Config::load(config_path).map_err(|error| error.to_string())?.data;
     as_owner(&data, || migrate_as_owner(config_path, target))

@@ -1,4 +1,4 @@
-//! Sealing: what a node keeps secret on its disk, and how it is made to disappear.
+//! Sealing: how a node encrypts its secrets at rest, and how it erases them.
 //!
 //! Three layers, from the outside in:
 //!
@@ -10,7 +10,7 @@
 //!
 //! A RocksDB delete does not erase: old values stay in older files, in the write-ahead log and in backups.
 //! So erasing a record means overwriting its slot. Once the changes after [`SlotFile::remove`] are written,
-//! every copy of the sealed record, wherever it is, is noise.
+//! every copy of the sealed record, wherever it is, can no longer be decrypted.
 //!
 //! # What this guarantees
 //!

@@ -1,4 +1,5 @@
-//! The root from a passphrase: Argon2id, with its parameters and a check value in a small file.
+//! Derives the seal key (the *root*) from a passphrase: Argon2id, with its parameters and a check value in a small
+//! file.
 //!
 //! Layout of the file, integers big-endian: magic `SYMBSEAL` (8 bytes), format version (u16, 1), memory in
 //! KiB (u32), passes (u32), lanes (u32), salt (16 bytes), then a sealed record of a fixed text, under a key
@@ -30,11 +31,11 @@ const MAX_PASSPHRASE_LEN: usize = 1024;
 const MEMORY_KIB: u32 = 64 * 1024;
 /// Most memory that a file may ask for, in KiB: 2 GiB.
 const MAX_MEMORY_KIB: u32 = 2 * 1024 * 1024;
-/// Passes for new files.
+/// The number of Argon2id passes for new files.
 const PASSES: u32 = 3;
 /// Most passes that a file may ask for.
 const MAX_PASSES: u32 = 64;
-/// Lanes for new files.
+/// The number of Argon2id lanes for new files.
 const LANES: u32 = 1;
 /// Most lanes that a file may ask for.
 const MAX_LANES: u32 = 16;
@@ -60,7 +61,8 @@ pub enum PassphraseSource {
 }
 
 impl PassphraseSource {
-    /// Describes invisible bytes that an editor may have added to a passphrase file. They count, so that existing seals open.
+    /// Describes invisible bytes that an editor may have added to a passphrase file. They remain part of the
+    /// passphrase, so that existing seals still open.
     #[must_use]
     pub fn stray_bytes(&self) -> Option<String> {
         let bytes = matches!(self, Self::File(_)).then(|| self.read(false))?.ok()?;
@@ -121,7 +123,7 @@ pub(super) fn create(
     source: &PassphraseSource,
     rng: &mut (impl RngCore + CryptoRng),
 ) -> Result<Secret32, SealError> {
-    // Before the passphrase is asked for, so that nobody types one in vain; write_new checks for good.
+    // Checked early so that nobody types a passphrase in vain. `write_new` makes the authoritative check.
     if path.try_exists().map_err(io_error("examine", path))? {
         return Err(SealError::AlreadyExists { path: path.to_owned() });
     }
@@ -175,8 +177,8 @@ impl Header {
         bytes
     }
 
-    /// Checks the bounds too: until the check value has opened, the file is anybody's, and it must not be
-    /// able to make the node ask for all memory.
+    /// Decodes the header and bounds its costs. The file is unauthenticated until its check value is opened, and must
+    /// not be able to exhaust the node's memory.
     fn decode(fields: &[u8], path: &Path) -> Result<Self, SealError> {
         let damaged = || SealError::ParamsDamaged { path: path.to_owned() };
         let (magic, rest) = fields.split_first_chunk::<8>().ok_or_else(damaged)?;
@@ -204,7 +206,7 @@ impl Header {
         if sane { Ok(header) } else { Err(damaged()) }
     }
 
-    /// Argon2id version 1.3 (RFC 9106), 32 bytes out.
+    /// Derives 32 bytes from a passphrase with Argon2id version 1.3 (RFC 9106).
     fn stretch(&self, passphrase: &[u8]) -> Result<Secret32, SealError> {
         let bug = |_| SealError::Bug { what: "Argon2 refused its parameters" };
         let params = Params::new(self.memory_kib, self.passes, self.lanes, None).map_err(bug)?;
@@ -213,7 +215,7 @@ impl Header {
         let root = Secret32::fill(|out| {
             argon2.hash_password_into_with_memory(passphrase, &self.salt, out, memory.as_mut_slice()).map_err(bug)
         });
-        // The blocks are as good as the passphrase; the argon2 crate leaves them to its caller.
+        // The blocks are as sensitive as the passphrase, and the argon2 crate does not wipe them.
         memory.iter_mut().zeroize();
         root
     }

@@ -87,7 +87,8 @@ impl Device for Pkcs11 {
 }
 
 impl Pkcs11 {
-    /// Loads the module only for as long as `work` takes: a running node does not need the token.
+    /// Runs `work` in a logged-in session. The module is loaded only for as long as `work` takes: a running node does
+    /// not need the token.
     fn with_session<T>(
         &self,
         purpose: &str,

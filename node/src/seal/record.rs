@@ -31,7 +31,7 @@ const RECORD_DOMAIN: &[u8] = b"symbolon/record";
 pub struct WrappingKey(Secret32);
 
 impl WrappingKey {
-    /// A random key.
+    /// Generates a random wrapping key.
     ///
     /// # Errors
     /// [`SealError::RandomUnavailable`].
@@ -39,17 +39,17 @@ impl WrappingKey {
         Secret32::generate(rng).map(Self)
     }
 
-    /// From a secret that was derived or unsealed.
+    /// Makes a wrapping key from a secret that was derived or unsealed.
     pub(super) const fn from_secret(secret: Secret32) -> Self {
         Self(secret)
     }
 
-    /// The secret itself.
+    /// The key's secret bytes.
     pub(super) const fn secret(&self) -> &Secret32 {
         &self.0
     }
 
-    /// A second copy, to hand out while the slot file keeps the first.
+    /// Copies the key, to hand it out while the slot file keeps the first.
     pub(super) fn duplicate(&self) -> Self {
         Self(Secret32::copy_of(self.0.expose()))
     }
@@ -87,7 +87,7 @@ pub fn seal_record(
 ///
 /// # Errors
 /// [`SealError::RecordFormat`] for another format version; [`SealError::RecordUnreadable`] when it is
-/// damaged, or the key or `aad` is another one.
+/// damaged, or the key or `aad` differs.
 pub fn open_record(key: &WrappingKey, aad: &[u8], sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>, SealError> {
     let (version, rest) = sealed.split_first().ok_or(SealError::RecordUnreadable)?;
     if *version != RECORD_VERSION {

@@ -123,7 +123,7 @@ impl KeyFile {
         Self { path: path.into() }
     }
 
-    /// Writes 32 new random bytes, synced, and returns the root they are.
+    /// Writes 32 new random bytes, synced, and returns them as the seal key.
     ///
     /// # Errors
     /// [`SealError::AlreadyExists`] (an existing key file is never overwritten);
@@ -134,7 +134,7 @@ impl KeyFile {
         Ok(SealKey(root))
     }
 
-    /// Where it is.
+    /// The path of the key file.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path

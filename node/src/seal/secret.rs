@@ -1,4 +1,4 @@
-//! 32 secret bytes, and the one place that lets them out.
+//! A 32-byte secret that is wiped when dropped, and exposed through a single method.
 
 use rand_core::{CryptoRng, RngCore};
 use subtle::{Choice, ConstantTimeEq};
@@ -12,7 +12,7 @@ pub(super) const SECRET_LEN: usize = 32;
 
 /// 32 secret bytes: zeroised when dropped, not `Clone`, without `Debug` and `==`.
 ///
-/// Boxed, because a move copies a value and leaves the old bytes behind; of a box only the address moves.
+/// Boxed, because a move copies a value and leaves the old bytes behind; moving a box copies only its address.
 pub(super) struct Secret32(Box<Zeroizing<[u8; SECRET_LEN]>>);
 
 impl Secret32 {
@@ -34,14 +34,14 @@ impl Secret32 {
         Self::fill(|bytes| random(rng, bytes))
     }
 
-    /// A copy of bytes that the caller wipes.
+    /// Copies bytes into a secret. The caller must wipe the source.
     pub(super) fn copy_of(source: &[u8; SECRET_LEN]) -> Self {
         let mut bytes = Box::new(Zeroizing::new([0; SECRET_LEN]));
         bytes.copy_from_slice(source);
         Self(bytes)
     }
 
-    /// The same, if the length is right.
+    /// Copies a slice into a secret; `None` unless it has 32 bytes. The caller must wipe the source.
     pub(super) fn from_slice(source: &[u8]) -> Option<Self> {
         source.try_into().ok().map(Self::copy_of)
     }

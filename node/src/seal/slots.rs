@@ -1,7 +1,7 @@
 //! The key-slot file: one wrapping key for each record, overwritten in place when the record is erased.
 //!
 //! See `layout` for the bytes. Every change is written and synced on side A, then on side B; so at any
-//! moment at least one side of every slot is whole, and the newer of two whole sides is the truth. Changes
+//! moment at least one side of every slot is intact, and the newer of two intact sides counts. Changes
 //! that wait at the same time share the two syncs.
 
 use std::collections::BTreeMap;
@@ -54,16 +54,17 @@ pub struct SlotFile {
     free: BTreeMap<u32, u64>,
     /// The record in each used slot, by position.
     placed: BTreeMap<u32, RecordId>,
-    /// Changed in memory and not yet on disk, in the order of the changes.
+    /// The changes that were made in memory and are not yet on disk, oldest first.
     changed: Vec<Change>,
     stopped: bool,
     /// The copies of headers, sequence records and slots that opening has repaired.
     repaired_at_open: usize,
-    /// Those of them that were unreadable. A crash leaves a copy outdated, but readable.
+    /// The number of copies that were unreadable when the file was opened. A crash leaves a copy outdated, but
+    /// readable.
     damaged_at_open: usize,
 }
 
-/// What opening does about a copy that is damaged or outdated.
+/// Whether opening the file rewrites damaged and outdated copies, or only counts the damaged ones.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Repairs {
     Written,
@@ -122,7 +123,7 @@ impl SlotFile {
         Self::load(path, FileKeys::new(seal, cluster, node)?, Repairs::Written)
     }
 
-    /// Like [`SlotFile::open`], for a caller that only reads. It repairs nothing.
+    /// Opens the slot file and checks every slot without repairing anything, for a caller that only reads.
     ///
     /// # Errors
     /// As [`SlotFile::open`].
@@ -166,8 +167,8 @@ impl SlotFile {
         if self.used.iter().all(is_kept) { Ok(copy) } else { Err(SealError::Bug { what: "a key slot was not copied" }) }
     }
 
-    /// Gives `record` a slot with a fresh random wrapping key, on disk once the next [`Changes`] are; the file grows
-    /// when it is full.
+    /// Gives `record` a slot with a fresh random wrapping key, which is on disk once the next [`Changes`] are written.
+    /// The file grows when it is full.
     ///
     /// # Errors
     /// [`SealError::RecordPresent`]; [`SealError::SlotFileFull`]; [`SealError::SlotFileStopped`];
@@ -185,7 +186,7 @@ impl SlotFile {
     ) -> Result<(), SealError> {
         self.check_running()?;
         if self.used.contains_key(&record) {
-            // A new key in its place would turn the sealed record into noise.
+            // A new key in its place would make the sealed record undecryptable.
             return Err(SealError::RecordPresent { path: self.path.clone(), record: hex::encode(record) });
         }
         if self.free.is_empty() {
@@ -201,8 +202,8 @@ impl SlotFile {
         self.adopt(position, slot)
     }
 
-    /// Erases the wrapping key of `record`: here at once, on disk once the next [`Changes`] are. A record without a slot is
-    /// erased already, or is so with those.
+    /// Erases the wrapping key of `record`: in memory at once, and on disk when the next [`Changes`] are written. It
+    /// does nothing for a record without a slot.
     ///
     /// # Errors
     /// [`SealError::SlotFileStopped`]; [`SealError::RandomUnavailable`].
@@ -218,7 +219,8 @@ impl SlotFile {
         Ok(())
     }
 
-    /// Takes what has been changed and is not on disk, to be written; [`SlotFile::settle`] is to be told how that ended.
+    /// Takes the changes that are not yet on disk. The caller writes them, and passes the result to
+    /// [`SlotFile::settle`].
     ///
     /// # Errors
     /// [`SealError::SlotFileStopped`].
@@ -227,10 +229,10 @@ impl SlotFile {
         Ok(Changes { file: Arc::clone(&self.file), changes: std::mem::take(&mut self.changed) })
     }
 
-    /// Takes note of how writing ended.
+    /// Records the result of [`Changes::write`]. A failure stops all later changes.
     ///
     /// # Errors
-    /// [`SealError::Io`] when it failed; everything that was changed since then counts as not done.
+    /// [`SealError::Io`] when the write failed. Changes made since then are never written.
     pub fn settle(&mut self, written: Written) -> Result<(), SealError> {
         // A second try after a failed one may succeed without the data being there: never try again.
         self.stopped |= written.is_err();
@@ -386,7 +388,7 @@ impl SlotFile {
         self.settle(written)
     }
 
-    /// Decides between the two sides of a slot, and seals the one that lost anew.
+    /// Chooses between the two sides of a slot, and reseals the damaged or outdated side from the other.
     fn resolve(&mut self, position: u32, a: &[u8], b: &[u8]) -> Result<(Slot, Option<Change>), SealError> {
         let a = self.keys.open_slot(Side::A, position, a);
         let b = self.keys.open_slot(Side::B, position, b);
@@ -416,7 +418,7 @@ impl SlotFile {
                 let used = UsedSlot { position, generation: slot.generation, key };
                 self.placed.insert(position, record);
                 if self.used.insert(record, used).is_some() {
-                    // `write` refuses a second slot for a record, so this file was pieced together.
+                    // `insert` refuses a second slot for a record, so this file was pieced together.
                     return Err(SealError::SlotContradiction { path: self.path.clone(), slot: position });
                 }
             }
@@ -453,7 +455,7 @@ impl SlotFile {
         Ok(())
     }
 
-    /// Seals a slot for the next [`Changes`]. The rest of memory is the caller's to change, afterwards.
+    /// Seals a slot for the next [`Changes`]. The caller updates the in-memory maps afterwards.
     fn change(&mut self, position: u32, slot: &Slot, rng: &mut (impl RngCore + CryptoRng)) -> Result<(), SealError> {
         let a = self.keys.seal_slot(Side::A, position, slot, rng)?;
         let b = self.keys.seal_slot(Side::B, position, slot, rng)?;

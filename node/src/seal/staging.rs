@@ -1,7 +1,8 @@
 //! Replaces a node's seal file, key slots, identity and configuration together.
 //!
 //! Each new file is first written beside the one that it replaces. A commit record comes last:
-//! after a crash, the next command completes the replacement if that file exists, and discards the others if it does not.
+//! after a crash, the next command completes the replacement if that file exists, and discards the others if it does
+//! not.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -32,7 +33,8 @@ pub(crate) struct DirectoryLock {
 }
 
 impl DirectoryLock {
-    /// Also succeeds where the directory is missing or cannot be locked, since no migration can run there.
+    /// Takes the shared lock. It also succeeds where the directory is missing or cannot be locked, since no migration
+    /// can run there.
     pub(crate) fn shared(directory: &Path) -> Result<Self, String> {
         let opened = File::open(directory).ok();
         if matches!(opened.as_ref().map(File::try_lock_shared), Some(Err(TryLockError::WouldBlock))) {
@@ -70,7 +72,7 @@ pub(crate) struct Staging<'a> {
 }
 
 impl Staging<'_> {
-    /// By role.
+    /// The paths of the files that a migration may replace, by role.
     fn replaceable(&self) -> BTreeMap<&'static str, PathBuf> {
         let seal_files = SealMethod::ALL.map(|method| (method.file_name(), self.config.data.join(method.file_name())));
         [("slots", self.config.slots()), ("identity", self.config.identity.expose().to_owned())]
@@ -83,12 +85,12 @@ impl Staging<'_> {
         self.config.data.join(COMMIT_RECORD)
     }
 
-    /// Whether a migration has left anything.
+    /// Whether an interrupted migration has left a commit record or a staged file.
     pub(crate) fn is_pending(&self) -> bool {
         self.commit_record().exists() || self.replaceable().values().any(|path| staged(path).exists())
     }
 
-    /// From here on the staged files are the node's.
+    /// Writes the commit record, after which the staged files are the node's.
     pub(crate) fn commit(&self, new_config: &str) -> Result<(), String> {
         let mut record = CommitRecord { config: new_config.to_owned(), files: BTreeMap::new() };
         for (role, path) in self.replaceable().into_iter().filter(|(_, path)| staged(path).exists()) {

@@ -1,7 +1,7 @@
 //! Seals the seal key to a TPM 2.0, and optionally to the values of its PCRs; and has the TPM quote them.
 //!
-//! The commands are those of tpm2-tools, so that nodes without a TPM need none of its libraries. The seal key passes through
-//! pipes, and crosses the TPM's bus in encrypted sessions.
+//! The commands are those of tpm2-tools, so that nodes without a TPM need none of its libraries. The seal key passes
+//! through pipes, and crosses the TPM's bus in encrypted sessions.
 
 use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
@@ -21,13 +21,13 @@ use zeroize::Zeroizing;
 use super::method::{Device, Hex};
 use super::secret::Secret32;
 
-/// The kernel's resource manager.
+/// The default TCTI: the kernel's resource manager.
 pub(super) const DEFAULT_TCTI: &str = "device:/dev/tpmrm0";
 
 const PCR_COUNT: u8 = 24;
-/// Firmware, boot loader and kernel. IMA extends PCR 10 all the time.
+/// The PCRs in a quote: firmware, boot loader and kernel. PCR 10 is left out, because IMA keeps extending it.
 const QUOTED_PCRS: [u8; 14] = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 11, 12, 13, 14];
-/// For one command.
+/// The timeout for one tpm2-tools command.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 const OUTPUT_BYTES: u64 = 16 * 1024;
@@ -35,7 +35,8 @@ const OUTPUT_BYTES: u64 = 16 * 1024;
 /// `TPM_RC_SESSION_HANDLES`, as tpm2-tools prints it.
 const OUT_OF_SESSIONS: &str = "(0x905)";
 
-/// `noda`: these keys have no password to guess, and a power cut must not count as a failed attempt.
+/// The attributes of primary keys. They include `noda`, because these keys have no password to guess, and a power cut
+/// must not count as a failed attempt.
 const PRIMARY_ATTRIBUTES: &str = "fixedtpm|fixedparent|sensitivedataorigin|userwithauth|noda|restricted";
 const SEALED_ATTRIBUTES: &str = "fixedtpm|fixedparent|noda";
 
@@ -43,7 +44,7 @@ const SEALED_ATTRIBUTES: &str = "fixedtpm|fixedparent|noda";
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Tpm {
-    /// How it is reached.
+    /// The TCTI string that selects the TPM.
     pub tcti: String,
     /// The SHA-256 PCRs to bind a new seal to. An existing seal records its own.
     #[serde(skip)]
@@ -62,7 +63,7 @@ impl Tpm {
         Tools::new(self)?.create_attestation_key()
     }
 
-    /// Those of its PCRs that still have their initial value. None if the TPM cannot say.
+    /// The selected PCRs that still have their initial value. The list is empty if the TPM cannot say.
     pub(super) fn unmeasured_pcrs(&self) -> Vec<u8> {
         let read = (!self.pcrs.is_empty()).then(|| Tools::new(self)?.read_pcrs(&self.pcrs));
         let values = read.and_then(Result::ok).unwrap_or_default();
@@ -145,7 +146,8 @@ impl Device for Tpm {
     }
 }
 
-/// Other TCTIs would have root run a command, load a library or write to a file that the node's user chose.
+/// Whether a TCTI names a TPM device, a resource manager or a simulator. Other TCTIs would have root run a command,
+/// load a library or write to a file that the node's user chose.
 fn is_supported(tcti: &str) -> bool {
     match tcti.split_once(':').unwrap_or((tcti, "")) {
         ("device", path) => {
@@ -159,7 +161,8 @@ fn selection(pcrs: &BTreeSet<u8>) -> String {
     format!("sha256:{}", pcrs.iter().map(u8::to_string).collect::<Vec<_>>().join(","))
 }
 
-/// Runs tpm2-tools in a private directory, which holds only what the TPM has encrypted or made public, and session state.
+/// Runs tpm2-tools in a private directory, which holds only what the TPM has encrypted or made public, and session
+/// state.
 struct Tools<'a> {
     tcti: &'a str,
     directory: TempDir,
@@ -181,12 +184,12 @@ impl<'a> Tools<'a> {
         Ok(tools)
     }
 
-    /// The TPM derives the same key every time, until it is cleared.
+    /// Creates the storage primary key. The TPM derives the same key every time, until it is cleared.
     fn create_storage_key(&self) -> Result<(), String> {
         self.create_primary("owner", "ecc256:aes128cfb", "decrypt")
     }
 
-    /// This one outlasts clearing, too.
+    /// Creates the attestation key and returns its public half in DER. It stays the same even if the TPM is cleared.
     fn create_attestation_key(&self) -> Result<Vec<u8>, String> {
         self.create_primary("endorsement", "ecc256:ecdsa-sha256:null", "sign")?;
         self.run("readpublic --object-context primary --format der --output key")?;
@@ -225,10 +228,12 @@ impl<'a> Tools<'a> {
         self.feed(command, &[])
     }
 
-    /// Runs a command, whose words are all ours, and unloads the objects that it used.
+    /// Runs a command, which must contain no untrusted text, with `input` on its standard input, and unloads the
+    /// objects that it used.
     fn feed(&self, command: &str, input: &[u8]) -> Result<Zeroizing<Vec<u8>>, String> {
         let mut result = self.execute(command, input);
-        // A process that is stopped while it unseals leaves a saved session. Those of other programs go too, so only now.
+        // A process that is stopped while it unseals leaves a saved session. Flushing also removes other programs'
+        // sessions, so it is done only when the TPM has run out.
         if result.as_ref().is_err_and(|error| error.to_string().contains(OUT_OF_SESSIONS)) {
             result = self.execute("flushcontext --saved-session", &[]).and_then(|_| self.execute(command, input));
         }

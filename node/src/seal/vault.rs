@@ -1,7 +1,7 @@
 //! The vault of a node: shares sealed under key slots in a file.
 //!
-//! Slots are changed in memory at once; one thread brings the changes to the disk, so that those who wait at the same time
-//! share its syncs, and nobody else waits for them.
+//! Slots are changed in memory at once; one thread brings the changes to the disk, so that those who wait at the same
+//! time share its syncs, and nobody else waits for them.
 
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -17,10 +17,10 @@ use crate::core::lock;
 use crate::core::types::Vault;
 use crate::sched::{DISK_SLICE, request_time_slice};
 
-/// What the thread that writes the slots is asked for. Each is answered after a flush.
+/// A request to the thread that writes the slots. Each is answered after a flush.
 enum Job {
     Sync(oneshot::Sender<Result<(), String>>),
-    /// See [`SlotFile::scrub`].
+    /// Scrubs one part of the file with [`SlotFile::scrub`].
     Scrub(u32, Sender<Result<Option<usize>, String>>),
 }
 
@@ -50,7 +50,7 @@ pub struct FileVault {
 }
 
 impl FileVault {
-    /// On an open slot file.
+    /// Creates a vault on an open slot file, and starts the thread that writes it.
     ///
     /// # Errors
     /// When no thread can be started.
@@ -71,14 +71,14 @@ impl FileVault {
     }
 }
 
-/// Takes everybody who waits, flushes once, tells them all; until the vault is gone.
+/// Answers all waiting jobs after one shared flush, and repeats until the vault is dropped.
 fn flush_loop(slots: &Mutex<SlotFile>, jobs: &Receiver<Job>) {
     request_time_slice(DISK_SLICE);
     let flush = || flush(slots).map_err(|error| error.to_string());
     while let Ok(first) = jobs.recv() {
         let group = Vec::from_iter(std::iter::once(first).chain(jobs.try_iter()));
         let result = flush();
-        // Somebody who went away does not need to know.
+        // A failed send means that the caller has gone.
         for job in group {
             match job {
                 Job::Sync(waiter) => drop(waiter.send(result.clone())),
@@ -91,7 +91,7 @@ fn flush_loop(slots: &Mutex<SlotFile>, jobs: &Receiver<Job>) {
     }
 }
 
-/// The lock is not held while the disk is written.
+/// Writes the pending slot changes, without holding the lock during the I/O.
 fn flush(slots: &Mutex<SlotFile>) -> Result<(), SealError> {
     let changes = lock(slots).changes()?;
     let written = changes.write();

@@ -13,7 +13,8 @@ use tower::{Layer, Service};
 use super::{Account, OpenCall};
 use crate::serve::PeerInfo;
 
-/// tonic's default limit, and the highest of any service here. It refuses longer messages without allocating.
+/// The largest message that is charged for: tonic's default limit, and the highest of any service here. It refuses
+/// longer messages without allocating.
 const LARGEST_MESSAGE_BYTES: usize = 4 << 20;
 /// The compression flag and length before each gRPC message.
 const PREFIX_BYTES: usize = 5;
@@ -65,7 +66,7 @@ struct Messages {
     body: Body,
     account: Account,
     framing: Framing,
-    /// A call is open until its response ends.
+    /// Keeps the call charged until its response ends.
     _call: Option<OpenCall>,
 }
 

@@ -24,11 +24,11 @@ use tonic::Status;
 
 pub use self::meter::{Meter, Metered};
 
-/// Anonymous connections of one listener.
+/// The most anonymous connections on one listener.
 pub const CONNECTIONS: usize = 512;
-/// What each of them may use, bytes: enough for a greeting and a few small requests.
+/// The bytes that each anonymous connection may use: enough for a greeting and a few small requests.
 pub const ALLOWANCE_BYTES: usize = 128 << 10;
-/// What they may use together beyond their allowances, bytes.
+/// The bytes that a listener's anonymous connections may use together beyond their allowances.
 pub const SHARED_BYTES: usize = 64 << 20;
 /// The charge for an open call: its headers, task and codec buffers.
 const CALL_BYTES: usize = 32 << 10;
@@ -41,7 +41,7 @@ pub(crate) struct Budget(Mutex<Ledger>);
 #[derive(Debug, Default)]
 struct Ledger {
     max_connections: usize,
-    /// In the order of arrival.
+    /// The connections' accounts, in the order of arrival.
     entries: BTreeMap<u64, Entry>,
     next: u64,
     /// The sum of all entries' excess.
@@ -200,7 +200,7 @@ impl From<Evicted> for Status {
     }
 }
 
-/// How the socket learns that it is to close.
+/// Whether a connection is anonymous, admitted or evicted. Its socket polls this to learn that it must close.
 #[derive(Debug)]
 pub(crate) enum Admission {
     Anonymous(oneshot::Receiver<()>),
@@ -209,7 +209,7 @@ pub(crate) enum Admission {
 }
 
 impl Admission {
-    /// Wakes the task on eviction, even if the socket is idle or blocked.
+    /// Fails if the connection was evicted. The task is woken on eviction, even if the socket is idle or blocked.
     pub(crate) fn check(&mut self, cx: &mut Context<'_>) -> Result<(), Evicted> {
         if let Self::Anonymous(pending) = self
             && let Poll::Ready(verdict) = Pin::new(pending).poll(cx)

@@ -2,18 +2,18 @@
 
 use std::fmt::{Display, Write as _};
 
-/// The text, family by family.
+/// A builder for the text of a metrics page, one metric family at a time.
 #[derive(Debug, Default)]
 pub struct Exposition(String);
 
 impl Exposition {
-    /// A family of series begins. `help` is one line without backslashes.
+    /// Begins a metric family. `help` is one line without backslashes.
     pub fn family(&mut self, name: &str, kind: &str, help: &str) {
         // Writing to a string cannot fail.
         let _ = write!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
     }
 
-    /// One series of the current family.
+    /// Writes one series of the current family.
     pub fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
         self.0.push_str(name);
         for (at, (label, text)) in labels.iter().enumerate() {
@@ -23,13 +23,13 @@ impl Exposition {
         let _ = writeln!(self.0, "{close} {value}");
     }
 
-    /// A family of one series without labels.
+    /// Writes a family that has one series without labels.
     pub fn one(&mut self, name: &str, kind: &str, help: &str, value: impl Display) {
         self.family(name, kind, help);
         self.sample(name, &[], value);
     }
 
-    /// A family with one series for each set of labels.
+    /// Writes a family with one series for each set of labels.
     pub fn many<V: Display>(
         &mut self,
         (name, kind, help): (&str, &str, &str),
@@ -43,14 +43,14 @@ impl Exposition {
         }
     }
 
-    /// The text.
+    /// Returns the finished text.
     #[must_use]
     pub fn finish(self) -> String {
         self.0
     }
 }
 
-/// The value of a label between its quotation marks.
+/// Escapes the value of a label for use between quotation marks.
 fn escaped(text: &str) -> String {
     text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }

@@ -10,18 +10,19 @@ pub const LATENCY_MICROS: &[u64] = &[
     10_000_000, 60_000_000,
 ];
 
-/// Counts whole numbers by size.
+/// A histogram of integers with fixed buckets, which threads can update concurrently.
 #[derive(Debug)]
 pub struct Histogram {
     bounds: &'static [u64],
     unit: u32,
-    /// One for each bound, and one for what is above them all; each value is in one bucket.
+    /// One count for each bound, and one for values above them all; each value is in one bucket.
     buckets: Vec<AtomicU64>,
     sum: AtomicU64,
 }
 
 impl Histogram {
-    /// Values and bounds are divided by `unit` when they are written.
+    /// Creates a histogram with these ascending upper bounds. Values and bounds are divided by `unit` when they are
+    /// written.
     #[must_use]
     pub fn new(bounds: &'static [u64], unit: u32) -> Self {
         let buckets = (0..=bounds.len()).map(|_| AtomicU64::new(0)).collect();
@@ -37,20 +38,20 @@ impl Histogram {
         }
     }
 
-    /// How many values there were.
+    /// The number of values observed.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed)).sum()
     }
 
-    /// A value as it is written.
+    /// Converts a value to the exported unit.
     fn shown(&self, value: u64) -> f64 {
         value as f64 / f64::from(self.unit)
     }
 }
 
 impl Exposition {
-    /// A family with one histogram for each set of labels.
+    /// Writes a family with one histogram for each set of labels.
     pub fn histograms<'a>(
         &mut self,
         (name, help): (&str, &str),

@@ -1,4 +1,5 @@
-//! `GET /metrics` for Prometheus and `GET /readyz` for probes, over HTTP/1.1, in the clear, on a listener of its own that is off by default.
+//! `GET /metrics` for Prometheus and `GET /readyz` for probes, over HTTP/1.1, in the clear, on a listener of its own
+//! that is off by default.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -13,23 +14,23 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
-/// Connections at once; more wait in the kernel's queue.
+/// The most concurrent connections; more wait in the kernel's queue.
 const CONNECTIONS: usize = 8;
-/// Time for a request to arrive.
+/// The timeout for reading a request's head.
 const READ: Duration = Duration::from_secs(5);
-/// Time for a whole connection, which carries one request.
+/// The timeout for a whole connection, which carries one request.
 const CONNECTION: Duration = Duration::from_secs(15);
 /// Largest head of a request, bytes.
 const HEAD_BYTES: usize = 16 * 1024;
 /// Pause after a failed `accept`: out of file descriptors, it would fail again at once.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// The format of the metrics.
+/// The content type of the metrics.
 const EXPOSITION: &str = "text/plain; version=0.0.4; charset=utf-8";
-/// That of everything else.
+/// The content type of all responses other than metrics.
 const PLAIN: &str = "text/plain; charset=utf-8";
 
-/// What a request asks for.
+/// The page that a request asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Page {
     /// `/metrics`.
@@ -38,7 +39,7 @@ pub enum Page {
     Ready,
 }
 
-/// Serves what `text` gives until the program ends; an error is the body of a 503.
+/// Serves the pages that `text` renders until the program ends. An error from `text` becomes the body of a 503.
 pub async fn serve<F, G>(listener: TcpListener, text: F)
 where
     F: Fn(Page) -> G + Clone + Send + Sync + 'static,
@@ -46,13 +47,13 @@ where
 {
     let permits = Arc::new(Semaphore::new(CONNECTIONS));
     loop {
-        // The place comes first, so that nothing is accepted that cannot be served.
+        // The permit comes first, so that nothing is accepted that cannot be served.
         let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
         match listener.accept().await {
             Ok((stream, _)) => {
                 let text = text.clone();
                 tokio::spawn(async move {
-                    // Who is too slow, or says something else than HTTP, is left without an answer.
+                    // A client that is too slow, or does not speak HTTP, gets no response.
                     let _ = timeout(CONNECTION, answer(stream, text, READ)).await;
                     drop(permit);
                 });

@@ -1,4 +1,5 @@
-//! The plain HTTP that nodes, the agent and `symbolon monitor` share: a metrics listener, its text format, and a webhook's POST.
+//! The plain HTTP that nodes, the agent and `symbolon monitor` share: a metrics listener, its text format, and a
+//! webhook's POST.
 
 mod exposition;
 mod histogram;

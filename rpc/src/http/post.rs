@@ -34,20 +34,20 @@ const AUTHORITIES: [&str; 4] = [
     "/etc/ssl/cert.pem",
 ];
 
-/// Where requests go. Its URL is not shown: many hold a secret.
+/// The destination of HTTP requests. Its URL is never displayed, because many URLs hold a secret.
 pub struct Receiver {
     /// Host and port, as they are dialled.
     address: (String, u16),
-    /// The header.
+    /// The value of the `Host` header.
     host: String,
     path: String,
-    /// None in the clear.
+    /// The TLS client and server name; `None` for plain HTTP.
     tls: Option<(TlsConnector, ServerName<'static>)>,
     /// The host and port of an HTTP proxy.
     proxy: Option<(String, u16)>,
 }
 
-/// What is read of a response.
+/// The status and headers that a webhook's sender needs from a response.
 #[derive(Debug)]
 pub struct Reply {
     /// The status code.
@@ -95,10 +95,10 @@ impl fmt::Debug for Receiver {
 }
 
 impl Receiver {
-    /// [`Receiver::parse`], with the error as text.
+    /// Parses a URL as [`Receiver::parse`] does, and returns any error as text.
     ///
     /// # Errors
-    /// What is wrong, without the URL.
+    /// When the URL or the TLS configuration is unusable, or plain HTTP is not allowed. The error omits the URL.
     pub fn new(url: &str, authorities: Option<&Path>, allow_http: bool) -> Result<Self, String> {
         Self::parse(url, authorities, allow_http).map_err(|error| error.to_string())
     }
@@ -106,15 +106,15 @@ impl Receiver {
     /// Parses a URL. For HTTPS it loads the trusted authorities from the given file, or else from the system.
     ///
     /// # Errors
-    /// What is wrong, without the URL.
+    /// When the URL or the TLS configuration is unusable, or plain HTTP is not allowed. The error omits the URL.
     pub fn parse(url: &str, authorities: Option<&Path>, allow_http: bool) -> Result<Self, ReceiverError> {
         Self::parse_with(url, || tls_config(authorities), allow_http)
     }
 
-    /// The same with a TLS client of the caller's, which is made only for HTTPS.
+    /// Parses a URL, with a TLS configuration that the caller supplies. `tls` is called only for HTTPS.
     ///
     /// # Errors
-    /// What is wrong, without the URL.
+    /// When the URL or the TLS configuration is unusable, or plain HTTP is not allowed. The error omits the URL.
     pub fn parse_with(
         url: &str,
         tls: impl FnOnce() -> Result<ClientConfig, String>,
@@ -146,11 +146,11 @@ impl Receiver {
         Ok(Self { address: (host, port), host: authority.as_str().to_owned(), path, tls, proxy: None })
     }
 
-    /// The same receiver, reached through a tunnel of the proxy at `http://HOST:PORT`. Without TLS it is reached directly,
-    /// since the proxy would see everything.
+    /// Routes requests through a tunnel of the proxy at `http://HOST:PORT`. A receiver without TLS is still reached
+    /// directly, since the proxy would see everything.
     ///
     /// # Errors
-    /// If that is not the proxy's URL.
+    /// When `proxy` does not have the form `http://HOST:PORT`.
     pub fn through(self, proxy: &str) -> Result<Self, ReceiverError> {
         let wrong = || "a proxy is given as http://HOST:PORT, without a name or password".to_owned();
         let allow_http = true;
@@ -159,10 +159,10 @@ impl Receiver {
         Ok(Self { proxy: self.tls.is_some().then_some(proxy.address), ..self })
     }
 
-    /// Sends a body. The caller sets the timeout.
+    /// Sends a JSON body in a POST. The caller sets the timeout.
     ///
     /// # Errors
-    /// Why there is no answer.
+    /// When the connection or the HTTP exchange fails. An error status is not an error here.
     pub async fn post(
         &self,
         headers: impl Iterator<Item = (&'static str, String)>,
@@ -174,11 +174,11 @@ impl Receiver {
         Ok(Reply { status: answer.status().as_u16(), retry_after })
     }
 
-    /// Sends a GET, or a POST of a content type and a body. Returns the status and the body of the response, which has at most
-    /// `limit` bytes. The caller sets the timeout.
+    /// Sends a GET, or a POST of a content type and a body. Returns the status and the body of the response, which has
+    /// at most `limit` bytes. The caller sets the timeout.
     ///
     /// # Errors
-    /// Why there is no answer.
+    /// When the connection or the HTTP exchange fails. An error status is not an error here.
     pub async fn fetch(
         &self,
         headers: impl Iterator<Item = (&'static str, String)>,
@@ -189,10 +189,10 @@ impl Receiver {
         Ok((answer.status, answer.body))
     }
 
-    /// [`Receiver::fetch`], with the target of a redirect.
+    /// Sends a GET or a POST as [`Receiver::fetch`] does, and also returns the target of a redirect.
     ///
     /// # Errors
-    /// Why there is no answer.
+    /// When the connection or the HTTP exchange fails. An error status is not an error here.
     pub async fn call(
         &self,
         headers: impl Iterator<Item = (&'static str, String)>,
@@ -212,7 +212,7 @@ impl Receiver {
     /// Sends a DELETE, and returns the status. The caller sets the timeout.
     ///
     /// # Errors
-    /// Why there is no answer.
+    /// When the connection or the HTTP exchange fails. An error status is not an error here.
     pub async fn delete(&self, headers: impl Iterator<Item = (&'static str, String)>) -> Result<u16, String> {
         Ok(self.send(self.request(Method::DELETE, headers), String::new(), None).await?.status().as_u16())
     }
@@ -271,14 +271,14 @@ impl Receiver {
     }
 }
 
-/// Without a limit, the body of the response is not read.
+/// Sends one request over a stream and reads the response. Without a limit, the body of the response is not read.
 async fn exchange<S>(stream: S, request: Request<String>, limit: Option<usize>) -> Result<Response<Vec<u8>>, String>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let (mut sender, connection) =
         http1::handshake(TokioIo::new(stream)).await.map_err(|error| format!("the HTTP handshake failed: {error}"))?;
-    // It moves the bytes, and ends with the runtime or the task that is dropped here.
+    // This task drives the connection, and is aborted when the set is dropped.
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(connection);
     let (head, body) = sender.send_request(request).await.map_err(|error| format!("no answer: {error}"))?.into_parts();
@@ -288,7 +288,7 @@ where
     Ok(Response::from_parts(head, body.to_bytes().into()))
 }
 
-/// The port, if one is given. `Authority::port` takes an invalid one for none.
+/// The port, if one is given. `Authority::port` would treat an invalid port as absent.
 fn port(authority: &Authority) -> Result<Option<u16>, String> {
     let digits = match authority.as_str().strip_prefix(authority.host()) {
         Some("" | ":") => return Ok(None),
@@ -298,7 +298,8 @@ fn port(authority: &Authority) -> Result<Option<u16>, String> {
     port.map(Some).ok_or_else(|| "the port in the URL must be a number from 1 to 65535".to_owned())
 }
 
-/// rustls has no variant for this error of its verifier, and passes it on boxed.
+/// Whether TLS failed because the server presented a CA certificate. rustls has no variant for this error, and passes
+/// it on boxed.
 fn is_ca_certificate(error: &std::io::Error) -> bool {
     match error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>()) {
         Some(rustls::Error::InvalidCertificate(CertificateError::Other(other))) => {
@@ -355,7 +356,7 @@ fn authorities_in(path: &Path) -> Result<RootCertStore, String> {
 /// A TLS client that trusts these CA certificates in PEM.
 ///
 /// # Errors
-/// When there is none.
+/// When `pem` has no usable CA certificate.
 pub fn tls_config_of(pem: &[u8]) -> Result<ClientConfig, String> {
     trusting(authorities_of(pem)?)
 }

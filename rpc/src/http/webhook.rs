@@ -13,7 +13,7 @@ pub const TIMEOUT: Duration = Duration::from_secs(15);
 /// Why an attempt got no reply.
 #[derive(Debug)]
 pub enum Failure {
-    /// None came within [`TIMEOUT`].
+    /// No reply came within [`TIMEOUT`].
     TimedOut,
     /// The connection or the exchange failed.
     Transport(String),
@@ -22,7 +22,7 @@ pub enum Failure {
 /// Posts a body with its id, the time of this attempt, and the headers that sign those.
 ///
 /// # Errors
-/// Why there is no reply.
+/// When the attempt times out, or the connection or the HTTP exchange fails.
 pub async fn attempt(
     receiver: &Receiver,
     id: &str,

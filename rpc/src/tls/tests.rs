@@ -15,8 +15,8 @@ fn node(number: u8) -> Identity {
 
 type Ends = (io::Result<server::TlsStream<TcpStream>>, io::Result<client::TlsStream<TcpStream>>);
 
-/// Both ends of one handshake. In TLS 1.3 a client is done before the server has judged its certificate: what the server
-/// thinks of a client shows on the server's end.
+/// Both ends of one handshake. In TLS 1.3 a client is done before the server has judged its certificate: what the
+/// server thinks of a client shows on the server's end.
 async fn handshake(server: Arc<ServerConfig>, client: Arc<ClientConfig>) -> Ends {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();

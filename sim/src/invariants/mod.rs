@@ -320,7 +320,8 @@ impl Oracle {
         }
     }
 
-    /// The same of a node that was put back or runs twice: it is not Byzantine, and these hold for it as for all others.
+    /// The same of a node that was put back or runs twice: it is not Byzantine, and these hold for it as for all
+    /// others.
     pub(crate) fn saw_of_fallen(&mut self, node: NodeId, seen: &Seen) -> Result<(), Violation> {
         match seen {
             Seen::Released(released) => {

@@ -1,5 +1,6 @@
 //! An honest node is never blamed with evidence, by anybody; nor by an honest node for what it is supposed to have said. (That it
-//! was silent may be said of an honest node: nobody can tell silence from a slow network. A Byzantine node says what it likes.)
+//! was silent may be said of an honest node: nobody can tell silence from a slow network. A Byzantine node says what it
+//! likes.)
 
 use std::collections::BTreeSet;
 

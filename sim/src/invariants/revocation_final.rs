@@ -1,5 +1,6 @@
-//! What was withdrawn is gone, in true time: once a client accepted that as enforced against crashes or Byzantine nodes, and no more lie
-//! than that allows for, no honest holder decides for a request with it and no share of one leaves, on any side of any partition.
+//! What was withdrawn is gone, in true time: once a client accepted that as enforced against crashes or Byzantine
+//! nodes, and no more lie than that allows for, no honest holder decides for a request with it and no share of one
+//! leaves, on any side of any partition.
 //!
 //! That is more than that no later request is signed: a signature needs a share of an honest holder.
 

@@ -1,5 +1,5 @@
-//! A sign request with t reachable honest holders is answered: asked for every active key when faults are over, while Byzantine nodes
-//! go on.
+//! A sign request with t reachable honest holders is answered: asked for every active key when faults are over, while
+//! Byzantine nodes go on.
 
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::lifecycle::KeyState;

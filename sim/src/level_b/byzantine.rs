@@ -1,6 +1,6 @@
-//! What Byzantine nodes make of what their programs say and hear, over the real codec. `forks`: a leader that feeds two histories;
-//! `checkpoints`: one that forges checkpoints; `retired`: voters that left; `contributions`: holders and coordinators that falsify
-//! evaluations; `envelopes`: the same in envelopes; `dealers`: false RSA dealings.
+//! What Byzantine nodes make of what their programs say and hear, over the real codec. `forks`: a leader that feeds two
+//! histories; `checkpoints`: one that forges checkpoints; `retired`: voters that left; `contributions`: holders and
+//! coordinators that falsify evaluations; `envelopes`: the same in envelopes; `dealers`: false RSA dealings.
 
 mod checkpoints;
 mod contributions;

@@ -34,7 +34,8 @@ impl Node {
         Ok(())
     }
 
-    /// Takes commitments of t holders out of the pool for a request, this node first where it is one, and has the pool refilled.
+    /// Takes commitments of t holders out of the pool for a request, this node first where it is one, and has the pool
+    /// refilled.
     pub(super) fn draw(
         &mut self,
         env: &mut Env<'_>,

@@ -235,8 +235,8 @@ impl Ledger {
         }
     }
 
-    /// Something reached a node. What a Byzantine sender gives away that is not its own does not count: everybody may give away what
-    /// it knows.
+    /// Something reached a node. What a Byzantine sender gives away that is not its own does not count: everybody may
+    /// give away what it knows.
     pub(crate) fn received(&mut self, from: NodeId, receiver: NodeId, honest: bool, call: &[u8]) {
         let (digest, to) = match shares_in(call) {
             Some(WorkCall::Generate(SignedMessage { ceremony, to: Some(to), body: Body::Round2 { .. }, .. })) => {

@@ -1,4 +1,5 @@
-//! Faults beside crashes: links, pauses, full disks and clocks of honest nodes; and what befalls nodes that are counted as Byzantine.
+//! Faults beside crashes: links, pauses, full disks and clocks of honest nodes; and what befalls nodes that are counted
+//! as Byzantine.
 
 use symbolon_protocol::id::NodeId;
 

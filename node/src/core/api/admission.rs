@@ -35,18 +35,18 @@ pub enum Freshness {
     Any,
     /// The node answers only once it has caught up with the leader.
     Current {
-        /// The newest entry that the client has seen proved: its index, and the hash of its leaf. The node must have it too,
-        /// whatever the leader says.
+        /// The index and leaf hash of the newest entry that a majority has proved to the client. The node must have it
+        /// too, whatever the leader says.
         proved: Option<(u64, Digest)>,
     },
 }
 
-/// A request that only reads.
+/// A read-only request, with the freshness that its client requires.
 #[derive(Debug, Clone, Copy)]
 pub struct Read<'a> {
-    /// The request.
+    /// The client's signed request.
     pub request: &'a SignedRequest,
-    /// How current its answer must be.
+    /// How current the answer must be.
     pub freshness: Freshness,
 }
 
@@ -60,7 +60,7 @@ impl<'a> From<&'a SignedRequest> for Read<'a> {
 pub(super) struct Admitted {
     pub(super) request: VerifiedRequest<Command>,
     pub(super) client: ClientRecord,
-    /// For a read: the index that this node had applied once it had caught up. None if it could not catch up.
+    /// For a read, the applied index after this node caught up with the leader; `None` if it could not catch up.
     pub(super) index: Option<u64>,
 }
 
@@ -93,6 +93,7 @@ pub(super) fn marked_stale(refusal: Refusal) -> Refusal {
     refusal.with(STALE, Detail::Number(1))
 }
 
+/// Decides whether a client's request may be answered or proposed, and enforces each client's rate of proposals.
 pub(crate) struct Admission<P: Platform> {
     cx: Arc<NodeContext<P>>,
     replica: Arc<Replica<P>>,
@@ -204,7 +205,8 @@ impl<P: Platform> Admission<P> {
         self.charge(verified)
     }
 
-    /// Admits a repeated request whose outcome is already recorded. Its client may have lost its permission meanwhile, and is still told the outcome.
+    /// Admits a repeated request whose outcome is already recorded. Its client may have lost its permission meanwhile,
+    /// and is still told the outcome.
     pub(super) fn admit_repeat(
         &self,
         request: &SignedRequest,
@@ -235,8 +237,8 @@ impl<P: Platform> Admission<P> {
     fn check_proposal(&self, request: &SignedRequest, verified: &VerifiedRequest<Command>) -> Result<(), Refusal> {
         let client = self.cx.client(verified)?.ok_or_else(|| unknown_client(verified))?;
         self.authorise(&client, verified)?;
-        // Any user of a key may request approvals without a permission to change anything, so only what can be approved is
-        // proposed. A request that was applied before already has its outcome and changes nothing.
+        // Any user of a key may request approvals without a permission to change anything, so only what can be approved
+        // is proposed. A request that was applied before already has its outcome and changes nothing.
         if verified.body().action.plans_use() && self.recorded_outcome(verified)?.is_none() {
             self.replica.dry_run(&Payload::Request(request.clone()))?;
         }

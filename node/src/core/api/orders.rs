@@ -1,4 +1,4 @@
-//! Requests that change the replicated state.
+//! Commits the requests that change the replicated state. Clients send them through the gRPC call `Order`.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -110,8 +110,10 @@ impl<P: Platform> Committer<P> {
         self.local_outcome(request, verified, reported).await
     }
 
-    /// Admits a request that has its outcome. A proof needs the request's entry, so it is logged again if a snapshot has
-    /// skipped that, and its client may still make it.
+    /// Handles a repeated request whose outcome is already recorded.
+    ///
+    /// Proving the outcome needs the request's log entry. If a snapshot made this node skip that entry, and the client
+    /// is still authorised, the request is proposed again.
     async fn repeat(
         &self,
         request: &SignedRequest,
@@ -126,7 +128,7 @@ impl<P: Platform> Committer<P> {
         Ok(())
     }
 
-    /// Where this node's own log has a request with this outcome.
+    /// Finds the entry of this node's own log at which a request had this outcome.
     fn placed(&self, request: &SignedRequest, outcome: &Outcome) -> Result<Option<Placed>, Refusal> {
         Records::of(self.cx.store.clone()).placed(request, outcome).or_stop(&self.cx)
     }
@@ -168,8 +170,8 @@ impl<P: Platform> Committer<P> {
         lock(&self.messages).remember(request, refusal);
     }
 
-    /// The outcome according to this node's own state or log, since the leader's report is not trusted. Otherwise a leader
-    /// could have every voter give the same false refusal.
+    /// Returns a request's outcome according to this node's own state or log, since the leader's report is not trusted.
+    /// Otherwise a leader could have every voter give the same false refusal.
     pub(super) async fn local_outcome(
         &self,
         request: &SignedRequest,
@@ -192,7 +194,7 @@ impl<P: Platform> Committer<P> {
         P::timeout(COMMIT_TIMEOUT, wait).await.unwrap_or_else(|_| Err(self.replica.no_quorum()))
     }
 
-    /// A DKG needs its whole roster, so refuse now instead of timing out later.
+    /// Refuses a key generation whose roster is not all reachable. A DKG needs every node, and would only time out.
     fn check_roster_reachable(&self, body: &RequestBody<Command>) -> Result<(), Refusal> {
         let Some(Action::CreateKey { plan, .. } | Action::RotateKey { plan, .. }) = body.action.as_action() else {
             return Ok(());

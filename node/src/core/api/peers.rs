@@ -92,7 +92,8 @@ impl<P: Platform> PeerRouter<P> {
                 Ok(())
             }
             Err(BootRefused::Refused(refusal)) => {
-                // The refusals of a quarantined peer would outlast its readmission.
+                // A quarantined peer's refused boots are not noted: it would look duplicated even after its
+                // readmission.
                 if boots.quarantined(&[from]).or_stop(&self.cx)?.is_empty() {
                     self.peers.sightings.refused(from, self.cx.boot_ms());
                 }
@@ -102,7 +103,7 @@ impl<P: Platform> PeerRouter<P> {
         }
     }
 
-    /// Answers a call. `from` was authenticated by the transport.
+    /// Answers a peer's call on either lane. `from` was authenticated by the transport.
     pub(crate) async fn answer_peer(&self, from: NodeId, lane: Lane, call: Vec<u8>) -> Vec<u8> {
         // Calls that prove the peer faulty are charged extra, as they cost more to check than to send: an honest
         // peer forwards no badly signed request, and an honest leader has its votes. Other refusals prove nothing,

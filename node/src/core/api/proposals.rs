@@ -78,8 +78,8 @@ impl<P: Platform> Proposals<P> {
         }
     }
 
-    /// A member announces its state version once per boot. The boot must be one that this node has seen, or a faulty
-    /// member could invent any number of them.
+    /// Checks a member's announcement of its supported state version, which it makes once per boot. The boot must be
+    /// one that this node has seen, or a faulty member could invent any number of them.
     fn check_support(&self, support: &Support) -> Result<(), Refusal> {
         let stored = support_of(&self.cx.tables(), support.node).or_stop(&self.cx)?;
         let seen = PeerBoots::new(self.cx.store.clone()).highest(support.node).or_stop(&self.cx)?;

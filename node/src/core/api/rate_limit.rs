@@ -12,7 +12,7 @@ use symbolon_protocol::peer::WorkCall;
 
 use crate::core::types::Lane;
 
-/// An answer costs one call for each this many bytes.
+/// The number of bytes of an answer that are charged as one call.
 const BYTES_PER_CALL: usize = 1024;
 
 /// The budget that each key has spent in the current second of the boot clock.

@@ -64,7 +64,7 @@ pub(crate) struct Reads<P: Platform> {
     status: Arc<StatusReporter<P>>,
     admission: Arc<Admission<P>>,
     backups: BackupQueries<P>,
-    /// Lists of secrets and of the catalog are read one at a time.
+    /// Held while a listing scans the tables, so that only one runs at a time.
     listing: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -312,7 +312,7 @@ impl<P: Platform> Reads<P> {
         Query { client, body: request.body(), now_ms: cx.now_ms() }.answer(&cx.store.view()).or_stop(cx)?
     }
 
-    /// A list may read every row, so it gets its own thread.
+    /// Answers a listing on a blocking thread, because it may read every row.
     async fn list_from_tables(&self, query: Admitted) -> Result<Vec<u8>, Refusal> {
         let cx = Arc::clone(&self.cx);
         // The guard goes with the work, which continues if the client has gone.
@@ -321,7 +321,7 @@ impl<P: Platform> Reads<P> {
         P::spawn_blocking(answer).await.unwrap_or_else(|_| Err(Refusal::new(ErrorCode::Unreachable, "the node is stopping")))
     }
 
-    /// Certificates are public, so this needs no request.
+    /// Returns the encoded certificate of a key version. Certificates are public, so no signed request is needed.
     pub(crate) fn certificate(&self, core: &CertificateCore) -> Option<Vec<u8>> {
         self.cx.revisions.read(|| {
             let version = self.cx.version_record(&core.key, core.version).ok()??;
@@ -347,8 +347,8 @@ fn page_size(limit: u32) -> usize {
     usize::try_from(limit).unwrap_or(1)
 }
 
-/// Finishes work that stores a share even if the client has gone, because a write that is abandoned halfway could escape its
-/// erasure.
+/// Finishes work that stores a share even if the client has gone, because a write that is abandoned halfway could
+/// escape its erasure.
 pub(super) async fn run_to_end<P: Platform>(
     work: impl Future<Output = Result<Vec<u8>, Refusal>> + Send + 'static,
 ) -> Result<Vec<u8>, Refusal> {

@@ -10,7 +10,7 @@ use symbolon_protocol::outcome::Outcome;
 
 use crate::core::consensus::raft_state::RequestName;
 
-/// Enough for the clients that may still be waiting.
+/// The number of messages that are kept: enough for the clients that may still be waiting.
 const CAPACITY: usize = 256;
 
 #[derive(Default)]
@@ -28,14 +28,15 @@ impl RefusalMessages {
         }
     }
 
-    /// Adds this node's message to a stored refusal, or a generic one if it has none that was stored like this.
+    /// Adds a message to a stored refusal: the one that this node remembers for the same refusal, or else a generic
+    /// one.
     pub(crate) fn restore(&self, request: &RequestName, refusal: &Refusal) -> Refusal {
         let own = self.0.iter().rev().find(|(name, known)| name == request && stored(known) == stored(refusal));
         own.map_or(refusal, |(_, known)| known).clone().in_words()
     }
 }
 
-/// A refusal as the tables have it.
+/// A refusal in its stored form, which has no message.
 fn stored(refusal: &Refusal) -> Outcome {
     Outcome::Refused(refusal.clone()).without_words()
 }

@@ -106,7 +106,8 @@ impl<P: Platform> AuditQueries<P> {
         self.usage.log().explain(request).or_stop(&self.cx)?.into_iter().map(|record| self.usage_view(record)).collect()
     }
 
-    /// Refuses to vote on a page while this node lacks entries from its start on. It would skip them, and a Byzantine node could copy that.
+    /// Refuses to vote on a page while this node lacks entries from its start on. It would skip them, and a Byzantine
+    /// node could copy that.
     pub(crate) fn check_kept(&self, page: &Page) -> Result<(), Refusal> {
         let records = self.history.records();
         let gap_ends = records.gaps().or_stop(&self.cx)?.into_iter().map(|(_, to)| to);

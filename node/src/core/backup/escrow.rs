@@ -36,7 +36,7 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 type Request = VerifiedRequest<Command>;
 type Answer<T> = Result<Result<T, Refusal>, StoreFault>;
 
-/// What a request may have dealt, and to whom.
+/// The authorisation of a request to deal shares: which sharings, to which recipients, and with which threshold.
 struct Permit {
     recipients: Recipients,
     threshold: Threshold,
@@ -104,7 +104,7 @@ impl<P: Platform> Escrow<P> {
         Ok(encode(&manifest.sign(&self.cx.identity)))
     }
 
-    /// Like [`Self::attest`], for the backup service.
+    /// Signs the manifest of the backup service's increment if this node had the same state at its origin.
     pub(crate) async fn attest_increment(
         &self,
         request: &Request,
@@ -149,7 +149,8 @@ impl<P: Platform> Escrow<P> {
         let _ = P::timeout(APPLY_TIMEOUT, wait).await;
     }
 
-    /// Like any use of a share, a dealing leaves only after its usage record is durable and a second permit has passed.
+    /// Deals this node's shares of some versions to a backup's recipients. As with any use of a share, the dealings are
+    /// released only after the usage record is durable and the request has been authorised a second time.
     pub(crate) async fn deal(
         &self,
         (signed, request): (&SignedRequest, &Request),

@@ -33,11 +33,13 @@ use crate::store::{Batch, Column, Store as _};
 pub(crate) struct Intake<P: Platform> {
     cx: Arc<NodeContext<P>>,
     shares: Arc<ShareStore<P>>,
-    /// Held from reading the stage until the writes that depend on it are done, so that nothing is stored after the erasure.
+    /// Held from reading the stage until the writes that depend on it are done, so that nothing is stored after the
+    /// erasure.
     turn: tokio::sync::Mutex<()>,
 }
 
-/// The seed of a one-time key is stored like a share, so it has a key slot that can be overwritten.
+/// The share id under which the seed of a restore's one-time key is stored. Storing it like a share gives it a key slot
+/// that can be overwritten.
 const fn slot_of(restore: &Digest) -> ShareId {
     ShareId { key: KeyId::from_bytes(*restore.as_bytes()), version: KeyVersion::FIRST, epoch: Epoch::FIRST }
 }
@@ -56,7 +58,7 @@ impl<P: Platform> Intake<P> {
         in_background(&self.cx, move || Ok(encode(&restore::view::show(&view)?))).await
     }
 
-    /// The signed public half of this node's one-time key, which is made at the first request.
+    /// Returns the signed public half of this node's one-time key, which is made at the first request.
     pub(crate) async fn one_time_key(&self, id: &Digest) -> Result<Vec<u8>, Refusal> {
         let _turn = self.turn.lock().await;
         let record = self.importing()?;
@@ -102,7 +104,7 @@ impl<P: Platform> Intake<P> {
         Ok(encode(&try_join_all(received.into_iter().map(|received| self.keep(received))).await?))
     }
 
-    /// Each version must be in the snapshot, not be restored yet, and be named once.
+    /// Checks that each version is in the backup's snapshot, is not restored yet, and is named only once.
     fn check_awaited(&self, resharings: &[Resharing]) -> Result<(), Refusal> {
         let mut seen = std::collections::BTreeSet::new();
         for Resharing { base, .. } in resharings {
@@ -122,7 +124,7 @@ impl<P: Platform> Intake<P> {
         Ok(())
     }
 
-    /// A stored share is never replaced: this node may have voted for it.
+    /// Stores a received share and votes for it. A stored share is never replaced: this node may have voted for it.
     async fn keep(&self, received: Result<(CertificateCore, ShareSecret), BadDealers>) -> Result<Staged, Refusal> {
         let (core, share) = match received {
             Ok(received) => received,
@@ -159,7 +161,7 @@ impl<P: Platform> Intake<P> {
         let mut leftovers = Vec::new();
         for row in paged(|after| store.scan(Column::Private, private::SHARES, after, 256)) {
             let share = row.and_then(|(key, _)| Ok(ShareId::from_record_key(&key)?)).or_stop(cx)?;
-            // A key generation stages a share only after its version was applied, so none of those is taken.
+            // A key generation stages a share only after its version was applied, so no such share is erased here.
             if view.get(&replicated::version(&share.key, share.version)).or_stop(cx)?.is_none() {
                 leftovers.push(share);
             }

@@ -1,6 +1,7 @@
 //! Views of the state that are held for a backup, so that voters can agree on its snapshot while the state moves on.
 //!
-//! Each voter holds a view before the snapshot is taken. It later applies its own records to that view, up to the snapshot's entry.
+//! Each voter holds a view before the snapshot is taken. It later applies its own records to that view, up to the
+//! snapshot's entry.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -22,14 +23,15 @@ const LIFETIME: Duration = Duration::from_secs(300);
 /// The most entries that are applied to a view.
 const ENTRIES: u64 = 10_000;
 
-/// The tables after an entry.
+/// A view of the tables, with the index of the last entry applied to it.
 pub(super) struct Held {
     pub(super) tables: AnyTables,
     pub(super) index: u64,
 }
 
 impl Held {
-    /// The tables after a later entry; none if that is earlier, too far ahead, or not applied here.
+    /// Returns the tables as of entry `to`; `None` if that entry precedes the view, is too far ahead of it, or has not
+    /// been applied on this node.
     pub(super) fn advance<S: Store>(
         &self,
         (records, genesis): (&Records<S>, &Genesis),
@@ -47,7 +49,7 @@ impl Held {
     }
 }
 
-/// At most one view for each open backup.
+/// The held views, at most one for each open backup.
 pub(super) struct HeldViews(Mutex<BTreeMap<Digest, Arc<Held>>>);
 
 impl HeldViews {

@@ -41,14 +41,15 @@ struct Preamble {
     entries: u64,
     /// How many of the entries the node had applied.
     applied: u64,
-    /// How many of them it had purged from its Raft log.
+    /// How many of the entries the node had purged from its Raft log.
     cut: u64,
 }
 symbolon_protocol::wire_struct!(Preamble { cluster, node, entries, applied, cut });
 
 /// The record of a node's last adoption.
 pub(super) struct Adoption {
-    /// The number of entries for which it may have signed another history. It signs no position until it has more.
+    /// The number of entries for which the node may have signed another history. It signs no position until it has
+    /// more.
     pub(super) signed_entries: u64,
     /// The digest of the file being adopted, until the adoption completes.
     pub(super) unfinished: Option<Digest>,
@@ -301,8 +302,8 @@ fn examine<S: Store>(
     Ok((Difference { node, index, dropped }, digest))
 }
 
-/// Raft trusts its own log: an unreachable term or a membership without its nodes would crash it. An unapplied
-/// membership is refused too, because its authorisation cannot be checked.
+/// Checks an entry of a history file. Raft trusts its own log: an impossibly high term or a membership without its
+/// nodes would crash it. An unapplied membership is refused too, because its authorisation cannot be checked.
 fn check_entry(entry: &RaftEntry, applied: u64, term: &mut u64, latest: u64) -> Result<(), String> {
     let entry_term = entry.log_id.committed_leader_id().term;
     let fits = match &entry.payload {
@@ -384,8 +385,9 @@ fn dropped<S: Store>(
 /// Returns `None` if it completed an interrupted adoption.
 ///
 /// # Errors
-/// As for [`compare`]. After a store failure, the node cannot start until this is repeated with the same file. If the
-/// history gives Raft unauthorised voters, it cannot start until it has adopted another one.
+/// Adoption is unsafe or unnecessary, or the file or the store cannot be read. After a store failure, the node cannot
+/// start until this is repeated with the same file. If the history gives Raft unauthorised voters, it cannot start
+/// until it has adopted another one.
 pub async fn adopt<S: Store>(
     store: &S,
     genesis: &Arc<Genesis>,

@@ -1,4 +1,5 @@
-//! Confirms committed changes: a majority proves each, and a withdrawal is answered once it is enforced (`docs/spec/fresh.md`).
+//! Confirms committed changes: a majority proves each, and a withdrawal is answered once it is enforced
+//! (`docs/spec/fresh.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -37,10 +38,11 @@ use crate::store::Store;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 const REACHABILITY_INTERVAL: Duration = Duration::from_millis(250);
 
+/// The withdrawal that a barrier enforces, and the holders that it waits for.
 struct Scope {
     /// The entry that withdraws the permission.
     entry: Placed,
-    /// The entry of the request, if that is an earlier one.
+    /// For a rotation, the entry of the request, which precedes the activation of the new version.
     began: Option<Placed>,
     /// The affected holders, each with its staleness bound in milliseconds.
     holders: Holders,
@@ -49,13 +51,13 @@ struct Scope {
 /// The reply to a committed request.
 #[derive(Debug)]
 pub struct CommitReply {
-    /// The index of its entry.
+    /// The log index of the request's entry.
     pub index: u64,
-    /// The outcome of applying it.
+    /// The outcome of applying the request.
     pub outcome: Outcome,
     /// For a new key version: the key as it is now.
     pub key: Option<KeyView>,
-    /// The proof that voters have applied it and, for a withdrawal, how far it is enforced.
+    /// The proof that voters have applied the request and, for a withdrawal, how far it is enforced.
     pub barrier: Option<Report>,
 }
 
@@ -66,7 +68,7 @@ pub(crate) struct Barriers<P: Platform> {
     peers: Arc<Peers<P>>,
     lease: Arc<LeaseKeeper<P>>,
     positions: Arc<Positions<P>>,
-    /// By log index; the oldest is evicted first.
+    /// The barriers by log index. The oldest is evicted first.
     open: Mutex<BTreeMap<u64, Arc<Mutex<Barrier>>>>,
     /// Held by the one thread that scans all keys, even after its caller has gone.
     scan: Arc<tokio::sync::Mutex<()>>,
@@ -101,7 +103,8 @@ impl<P: Platform> Barriers<P> {
         }
     }
 
-    /// Waits until a committed command is confirmed as far as possible, and reports how far. `entry` is its own.
+    /// Waits until a committed command is confirmed as far as possible, and reports how far. `entry` is the command's
+    /// entry in this node's log.
     pub(crate) async fn confirm(
         self: &Arc<Self>,
         command: &Command,
@@ -126,14 +129,14 @@ impl<P: Platform> Barriers<P> {
         }
     }
 
-    /// A report without the barrier's wait: it only proves that a majority has applied an entry.
+    /// Proves that a majority has applied an entry, without waiting for leases to end as a barrier does.
     async fn prove(&self, entry: Placed) -> Result<Report, StoreFault> {
         let positions = self.positions.of_majority(entry.index, &self.provers(entry.index)?).await.unwrap_or_default();
         let place = entry.place(&self.cx.tables(), positions.iter().map(|signed| signed.position.applied))?;
         Ok(Report { positions, place, ..Report::unenforced(entry.index) })
     }
 
-    /// The voters right before an entry, and those of today. A majority of either proves it.
+    /// The voters right before an entry, and the current voters. A majority of either set proves the entry.
     fn provers(&self, index: u64) -> Result<[BTreeSet<NodeId>; 2], StoreFault> {
         let before = links::electorates(&self.cx.tables(), index)?.pop().map(|electorate| electorate.voters);
         Ok([before.unwrap_or_default(), self.members.voters().into_iter().collect()])
@@ -208,7 +211,7 @@ impl<P: Platform> Barriers<P> {
         P::spawn_blocking(move || (find(), guard)).await.ok().map(|(holders, _)| holders).transpose()
     }
 
-    /// Earlier versions stop signing at the entry that activates the new one.
+    /// The scope of a rotation's barrier: earlier versions stop signing at the entry that activates the new one.
     fn scope_of_rotation(&self, began: Placed, committed: &CommitReply) -> Result<Option<Scope>, StoreFault> {
         let (Some(key), Outcome::Generating { version, .. }) = (&committed.key, &committed.outcome) else {
             return Ok(None);
@@ -220,7 +223,8 @@ impl<P: Platform> Barriers<P> {
         Ok(Some(Scope { entry, began: Some(began), holders }))
     }
 
-    /// If a new version was staged, its predecessors stop only at its promotion, which this node has applied.
+    /// Runs a second barrier if a rotation's new version may have been staged. Its predecessors then stop only at its
+    /// promotion, which this node has applied.
     async fn enforce_promotion(self: &Arc<Self>, rotation: &Scope) -> Result<Enforced, StoreFault> {
         // Disabling the setting promotes too, so a cluster with a backup service always waits.
         let may_be_staged = enabled_settings(&self.cx.tables())?.contains(&Setting::BackupRequire)

@@ -21,17 +21,17 @@ pub use super::lineage::Lineage;
 use crate::core::lock;
 use crate::store::{Batch, Column, Store};
 
-/// The minimum interval between stored positions of a peer, unless one is urgent.
+/// The minimum interval between stored positions of a peer, unless one is [`Urgency::Immediate`].
 const RECORD_INTERVAL_MS: u64 = 1_000;
 
 /// What a node presents when a stream opens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Arrival {
-    /// Its current boot.
+    /// The node's current boot.
     pub boot: BootId,
-    /// The number of entries that it had applied at that boot.
+    /// The number of entries that the node had applied when that boot began.
     pub entries: u64,
-    /// The earlier boots of its store.
+    /// The earlier boots of the node's store.
     pub lineage: Lineage,
 }
 
@@ -48,7 +48,7 @@ impl Arrival {
 /// A peer's signed position. Peers sign only durable positions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct PeerPosition {
-    /// The boot in which it was signed.
+    /// The counter of the boot in which the position was signed.
     counter: u64,
     entries: u64,
 }
@@ -128,7 +128,7 @@ impl<S: Store> PeerBoots<S> {
         Self { store }
     }
 
-    /// Those of `peers` that are quarantined.
+    /// Returns the nodes among `peers` that this node has quarantined.
     pub fn quarantined(&self, peers: &[NodeId]) -> Result<Vec<NodeId>, StoreFault> {
         let mut list = Vec::new();
         for peer in peers {
@@ -175,7 +175,8 @@ impl<S: Store> PeerBoots<S> {
         self.check_boot(peer, arrival, before).await
     }
 
-    /// Quarantines a peer that lacks entries which it had acknowledged. This is permanent: its accepted store is at fault.
+    /// Quarantines a peer that lacks entries which it had acknowledged. This is permanent: its accepted store is at
+    /// fault.
     pub(super) async fn quarantine(&self, peer: NodeId) -> Result<(), StoreFault> {
         let Some(known) = self.known(peer)? else { return Ok(()) };
         if !known.quarantined {
@@ -215,11 +216,12 @@ impl<S: Store> PeerBoots<S> {
         Ok(self.position(peer)?.is_some_and(lost) || arrival.lineage.contradicts(highest))
     }
 
-    /// Ends the quarantine of a peer that has restarted with the store of its last accepted boot, and with all that it signed
-    /// for. An older copy lacks that boot, and an image taken during it left too few entries.
+    /// Ends the quarantine of a peer that has restarted with the store of its last accepted boot, and with every entry
+    /// that it signed a position for. An older copy lacks that boot, and a disk image taken during that boot has too
+    /// few entries.
     ///
-    /// Other voters may have committed entries with the copy. `catch_up` must fetch those first, or this node and the peer
-    /// could form a majority without them.
+    /// Other voters may have committed entries with the copy. `catch_up` must fetch those first, or this node and the
+    /// peer could form a majority without them.
     pub(crate) async fn readmit(
         &self,
         peer: NodeId,
@@ -230,7 +232,8 @@ impl<S: Store> PeerBoots<S> {
         let Arrival { boot, lineage, .. } = arrival;
         let accepted_entries = lineage.entries_after(known.highest);
         if lineage.entries_after(refused).is_some() {
-            // The accepted store was copied from a node that went on running. Its lineage will forget that.
+            // The accepted store was copied from a node that went on running. Make the quarantine permanent now, since
+            // the lineage keeps only the latest boots and will lose the evidence.
             if refused.counter < known.highest.counter && (boot == known.highest || accepted_entries.is_some()) {
                 self.save(peer, known, None).await?;
             }

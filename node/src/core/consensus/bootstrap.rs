@@ -1,7 +1,7 @@
 //! Founding a cluster. Raft starts only when every genesis voter has signed that its store is new.
 //!
-//! These statements form the start certificate. A store accepts Raft messages only under a certificate that names it, so a
-//! node that lost its disk, and with it its votes, can never vote again under its old identity.
+//! These statements form the start certificate. A store accepts Raft messages only under a certificate that names it,
+//! so a node that lost its disk, and with it its votes, can never vote again under its old identity.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,8 +43,8 @@ impl<P: Platform> Bootstrap<P> {
         })
     }
 
-    /// This node's statement that its store is new, signed for the newest state version that all voters support; `wrong_state`
-    /// once it has a certificate.
+    /// This node's statement that its store is new, signed for the newest state version that all voters support;
+    /// `wrong_state` once it has a certificate.
     pub(crate) fn new_store(&self) -> Result<NewStore, Refusal> {
         if self.members.start_certificate().or_stop(&self.cx)?.is_some() {
             return Err(Refusal::new(ErrorCode::WrongState, "this store is not new"));

@@ -25,7 +25,7 @@ struct Evidence {
     peers_agree: bool,
 }
 
-/// Why a jump is to be followed, if it is.
+/// Returns the reason to follow a jump of the wall clock, or `None` to keep the previous time.
 fn reason_to_follow(jump: Jump, evidence: &Evidence) -> Option<&'static str> {
     if evidence.peers_agree {
         Some("a majority of the voters has the new time")
@@ -38,7 +38,7 @@ fn reason_to_follow(jump: Jump, evidence: &Evidence) -> Option<&'static str> {
     }
 }
 
-/// Runs until the node stops.
+/// Watches the wall clock until the node stops, and follows a jump once there is evidence that it is real.
 pub(crate) async fn run<P: Platform>(replica: Arc<Replica<P>>) {
     let clock = &replica.cx.clock;
     let mut reported = false;

@@ -58,7 +58,7 @@ impl<P: Platform> Replica<P> {
             !is_about_time || matches!(cause.condition, Condition::ClockJump | Condition::StateTimeAhead)
         });
         let Some(first) = causes.first() else { return refusal };
-        // These messages would blame the client's clock, or holders that are there.
+        // These messages would blame the client's clock, or holders that are reachable.
         let misleads = (refusal.code == RequestExpired && first.condition == Condition::StateTimeAhead)
             || matches!(refusal.details.get("refused"), Some(Detail::List(holders)) if !holders.is_empty())
             || refusal.code == NoQuorum;
@@ -105,8 +105,8 @@ impl<P: Platform> Replica<P> {
         }
     }
 
-    /// Quarantines in either direction. They are causes only without a leader: otherwise one peer's claim could make a
-    /// working node unready.
+    /// The quarantines of this node by peers, and of peers by this node. They are causes only without a leader:
+    /// otherwise one peer's claim could make a working node unready.
     fn quarantines(&self) -> Result<Vec<Problem>, Refusal> {
         let theirs = self.peers.quarantined()?;
         let rejecting = self.peers.quarantined_by()?;

@@ -1,7 +1,8 @@
 //! Proof of election.
 //!
-//! Raft accepts any node's claim to have been elected, and steps down for any claim of a newer vote. So each voter signs
-//! its vote, a leader presents these grants until the follower has accepted it, and claims of newer votes are rate-limited.
+//! Raft accepts any node's claim to have been elected, and steps down for any claim of a newer vote. So each voter
+//! signs its vote, a leader presents these grants until the follower has accepted it, and claims of newer votes are
+//! rate-limited.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -24,12 +25,13 @@ const TRANSFER_INTERVAL_MS: u64 = 30_000;
 
 type Reading = Box<dyn Fn() -> u64 + Send + Sync>;
 
+/// This node's proof of its own election, and its checks of the claims that peers make about theirs.
 pub(super) struct Elections {
     me: NodeId,
     cluster: ClusterId,
     boot_ms: Reading,
     now_ms: Reading,
-    /// The last result of [`Self::term_floor`], and its boot time.
+    /// The last result of [`Self::term_floor`], and the boot time at which it was computed.
     term_floor: Mutex<(u64, u64)>,
     electorates: Mutex<Vec<Voters>>,
     /// The latest term in which this node received grants, and those grants.
@@ -137,13 +139,13 @@ impl Elections {
         Ok(())
     }
 
-    /// Whether a term can have been reached by now, given this node's own.
+    /// Whether any node can have reached `term` by now, given that this node is in term `own`.
     pub(super) fn is_plausible_term(&self, term: u64, own: u64) -> bool {
         term <= max_term(self.term_floor(own), (self.now_ms)())
     }
 
-    /// The highest term that is plausible whatever the time: this node's own, plus one per millisecond since it had that
-    /// term. Elections thus continue after terms were raised under clocks that have since been set back.
+    /// The highest term that is plausible whatever the time: this node's own, plus one per millisecond since it had
+    /// that term. Elections thus continue after terms were raised under clocks that have since been set back.
     pub(super) fn term_floor(&self, own: u64) -> u64 {
         let now = (self.boot_ms)();
         let mut floor = lock(&self.term_floor);

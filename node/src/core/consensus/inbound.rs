@@ -83,8 +83,8 @@ impl<P: Platform> RaftInbound<P> {
         }
     }
 
-    /// Lets an election begin before the leader's lease has run out. Only that leader can ask for this: Raft ignores the
-    /// request unless it has the vote that this node follows.
+    /// Lets an election begin before the leader's lease has run out. Only that leader can ask for this: Raft ignores
+    /// the request unless it has the vote that this node follows.
     pub(crate) async fn transfer_leadership(&self, from: NodeId, request: &[u8]) -> Result<(), Refusal> {
         let request: TransferLeaderRequest<P::Raft> = unpack(request).or_refuse(ErrorCode::InvalidArgument)?;
         self.validate(from, |validator| validator.check_sender(from, request.from_leader()))?;

@@ -1,4 +1,5 @@
-//! The freshness lease: polling the voters, answering their polls, and waiting for a valid lease (`docs/spec/fresh.md`).
+//! The freshness lease: polling the voters, answering their polls, and waiting for a valid lease
+//! (`docs/spec/fresh.md`).
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -71,7 +72,7 @@ pub(crate) struct LeaseKeeper<P: Platform> {
     log_end: Option<u64>,
     /// The number of entries for which this node may have signed another history, before it adopted a peer's.
     signed_entries: u64,
-    /// Whether this node reports its position.
+    /// Whether this node has caught up far enough since its start to sign its position.
     ready: AtomicBool,
     /// The smallest `max_staleness_ms` among the keys that this node holds.
     min_staleness_ms: AtomicU64,
@@ -119,8 +120,8 @@ impl<P: Platform> LeaseKeeper<P> {
         }
     }
 
-    /// Takes a verified position for a barrier and returns whether its signer is trusted; `None` after a store fault. A
-    /// trusted position is stored durably, so that a later rollback of that node is detected.
+    /// Records a verified position for a barrier and returns whether its signer is trusted; `None` after a store fault.
+    /// A trusted position is stored durably, so that a later rollback of that node is detected.
     pub(super) async fn record_position(self: &Arc<Self>, signed: &SignedPosition) -> Option<bool> {
         let trusted = self.with_lease(|lease, _| Ok(lease.compare_one(signed)))?;
         if trusted && signed.position.node != self.cx.me {
@@ -130,7 +131,7 @@ impl<P: Platform> LeaseKeeper<P> {
         Some(trusted)
     }
 
-    /// The voters that signed two histories. Their statements are ignored.
+    /// The voters that equivocated, by signing two histories that conflict. Their statements are ignored.
     pub(crate) fn equivocators(&self) -> BTreeSet<NodeId> {
         lock(&self.lease).liars()
     }
@@ -204,7 +205,7 @@ impl<P: Platform> LeaseKeeper<P> {
         Ok(position.sign(&self.cx.identity, &self.cx.cluster))
     }
 
-    /// The current evidence. Take it before reading the state that is to be acted on.
+    /// The lease's current evidence of freshness. Take it before reading the state that is to be acted on.
     pub(crate) fn evidence(&self) -> Option<Evidence> {
         lock(&self.lease).evidence()
     }
@@ -395,7 +396,8 @@ impl<P: Platform> LeaseKeeper<P> {
         }
     }
 
-    /// Tells all nodes at once: if only some stopped following an equivocating leader, they would fall behind.
+    /// Sends a proof of equivocation to all nodes at once: if only some stopped following an equivocating leader, they
+    /// would fall behind.
     fn broadcast_proof(self: &Arc<Self>, proof: &Equivocation) {
         let question = Question { nonce: self.cx.new_nonce(), at_least: 0, seen: vec![proof.first, proof.second] };
         let call = encode(&WorkCall::Position(question));
@@ -413,7 +415,8 @@ impl<P: Platform> LeaseKeeper<P> {
         P::spawn(async move { drop(synced.await.or_stop(&cx)) });
     }
 
-    /// A relaxed staleness bound takes effect at the next start; until then this node polls more often than necessary.
+    /// Tightens this node's staleness bound if it holds a used version of the key. A relaxed bound takes effect at the
+    /// next start; until then this node polls more often than necessary.
     fn track_key(&self, key: &KeyRecord) -> Result<(), StoreFault> {
         if self.min_staleness_ms.load(Ordering::Relaxed) <= key.policy.max_staleness_ms.into() {
             return Ok(());

@@ -1,4 +1,4 @@
-//! The boots that a store has been through, which tell it from its own older copies.
+//! The boots that a store has been through, which distinguish it from older copies of itself.
 
 use symbolon_protocol::id::BootId;
 use symbolon_protocol::wire::{Reader, Wire, WireError, Writer};
@@ -22,7 +22,7 @@ impl Lineage {
         self.boots().find(|(own, _)| *own == boot).map(|(_, entries)| entries)
     }
 
-    /// Whether this store had another boot under the same counter, so that `boot` was one of a copy.
+    /// Whether this store had another boot under the same counter, which shows that `boot` ran on a copy of the store.
     pub(super) fn contradicts(&self, boot: BootId) -> bool {
         self.boots().any(|(own, _)| own.counter == boot.counter && own != boot)
     }

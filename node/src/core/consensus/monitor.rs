@@ -34,15 +34,15 @@ fn clock_difference(theirs_ms: u64, asked_ms: u64, answered_ms: u64) -> i64 {
 #[derive(Debug, Clone, Copy)]
 enum Contact {
     Unreachable,
-    /// It refuses the polls, because it has quarantined this node.
+    /// The voter refuses the polls, because it has quarantined this node.
     Rejecting,
     Reachable {
         ahead_ms: i64,
     },
 }
 
-/// A node cannot lead if it reaches too few voters, if too many would reject its timestamps as future, or if its slow
-/// clock would hold back state time.
+/// Decides from the other voters' status whether this node may lead. It cannot if it reaches too few voters, if too
+/// many would reject its timestamps as future, or if its slow clock would hold back state time.
 fn eligibility(others: &[Contact]) -> Eligibility {
     let limit = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
     let majority = majority(others.len() + 1);

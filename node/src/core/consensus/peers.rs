@@ -29,7 +29,7 @@ const SILENCE_TIMEOUT: Duration = Duration::from_millis(2_500);
 pub(crate) struct StatusReport<C: NodeTypes> {
     pub(crate) status: PeerStatus,
     pub(crate) at: InstantOf<C>,
-    /// A lower bound on its clock offset, negative if it is behind.
+    /// A lower bound on the peer's clock offset, negative if it is behind.
     pub(crate) ahead_ms: i64,
 }
 
@@ -104,10 +104,11 @@ impl<P: Platform> Peers<P> {
         P::spawn(async move { drop(P::timeout(timeout, called).await) });
     }
 
-    /// Refuses the status poll of a quarantined peer that this node can no longer call. The peer's own streams may still
-    /// be open, and without this it would go on leading although nothing can be forwarded to it.
+    /// Refuses the status poll of a quarantined peer that this node can no longer call. The peer's own streams may
+    /// still be open, and without this it would go on leading although nothing can be forwarded to it.
     ///
-    /// The poll is answered if the other voters are too few to elect a leader: the peer's leadership is then better than none.
+    /// The poll is answered if the other voters are too few to elect a leader: the peer's leadership is then better
+    /// than none.
     pub(crate) fn check_may_poll(&self, node: NodeId) -> Result<(), Refusal> {
         if !self.is_connected(node) && self.quarantined()?.contains(&node) && self.reaches_majority() {
             let message = format!("node {node} is quarantined: its store was rolled back, or it runs twice");
@@ -131,7 +132,8 @@ impl<P: Platform> Peers<P> {
         PeerBoots::new(self.cx.store.clone()).quarantined(&self.members.others()).or_stop(&self.cx)
     }
 
-    /// The other peers that claim to have quarantined this node. The transport does not tell the two directions apart.
+    /// The peers that claim to have quarantined this node. Peers that this node has quarantined are left out, because
+    /// the transport does not tell the two directions apart.
     pub(crate) fn quarantined_by(&self) -> Result<Vec<NodeId>, Refusal> {
         let theirs = self.quarantined()?;
         let rejects = |node: &NodeId| self.is_rejected_by(*node) || self.transport.is_quarantined(*node);

@@ -1,4 +1,5 @@
-//! Asks other nodes for signed positions at or beyond an entry, which prove that they have applied it (`docs/spec/fresh.md`).
+//! Asks other nodes for signed positions at or beyond an entry, which prove that they have applied it
+//! (`docs/spec/fresh.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -27,7 +28,8 @@ use crate::core::types::Platform;
 const REPLY_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How long this node may take to apply the entries that another one reports.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
-/// The shortest time between two polls, in milliseconds. They use a fifth of the questions that a peer answers.
+/// The shortest time between two polls, in milliseconds. Polls thus use at most a fifth of the questions that a peer
+/// answers.
 const POLL_INTERVAL_MS: u64 = 5_000 / limits::PEER_QUESTIONS as u64;
 /// A poll that has not brought a majority is repeated after this time.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -37,9 +39,9 @@ type Latest = BTreeMap<NodeId, SignedPosition>;
 /// The last poll of the voters.
 #[derive(Clone, Copy, Default)]
 struct Poll {
-    /// The index that it asked for.
+    /// The index that the poll asked for.
     index: u64,
-    /// The boot time at which it was sent.
+    /// The boot time at which the poll was sent.
     sent_ms: u64,
 }
 
@@ -75,7 +77,8 @@ pub(super) struct Positions<P: Platform> {
     peers: Arc<Peers<P>>,
     replica: Arc<Replica<P>>,
     lease: Arc<LeaseKeeper<P>>,
-    /// Each voter's highest position on this node's history. It confirms every earlier entry, so concurrent changes share polls.
+    /// Each voter's highest position on this node's history. It confirms every earlier entry, so concurrent changes
+    /// share polls.
     latest: watch::Sender<Latest>,
     poll: Mutex<Poll>,
 }
@@ -93,7 +96,8 @@ impl<P: Platform> Positions<P> {
         })
     }
 
-    /// The positions of a majority that has applied an entry, in any one of these voter sets; `None` after the barrier's timeout.
+    /// The positions of a majority that has applied an entry, in any one of these voter sets; `None` after the
+    /// barrier's timeout.
     pub(super) async fn of_majority(
         self: &Arc<Self>,
         index: u64,
@@ -165,7 +169,7 @@ impl<P: Platform> Positions<P> {
         (is_asked_for && signed.verifies(&self.current_or_former_key(node)?, &self.cx.cluster)).then_some(signed)
     }
 
-    /// Whether this node has the same root at that position. One on another history confirms nothing.
+    /// Whether this node's history has the same root at a signed position. A node on another history confirms nothing.
     pub(super) async fn is_on_own_history(&self, SignedPosition { position, .. }: &SignedPosition) -> bool {
         self.replica.wait_applied(position.applied, APPLY_TIMEOUT).await
             && history::root_at(&self.cx.tables(), position.applied).or_stop(&self.cx) == Ok(Some(position.head))

@@ -35,7 +35,8 @@ use crate::core::timing::RoundTrips;
 use crate::core::types::{Lane, NodeTypes, RaftLogId, RaftVote, Transport};
 use crate::store::Store;
 
-/// The other voters hear of a transfer of leadership this much earlier than the successor, which then asks for their votes.
+/// How much earlier the other voters hear of a transfer of leadership than the successor, which then asks for their
+/// votes.
 const TRANSFER_LEAD: Duration = Duration::from_millis(20);
 
 /// Creates the Raft client for each peer.
@@ -46,7 +47,8 @@ pub struct RaftNetwork<T, S> {
     snapshots: SnapshotStore<S>,
     /// The number of genesis voters.
     voters: usize,
-    /// The timeout of an append, and what extends it. Raft's own is too short for a batch on a busy machine.
+    /// The timeout of an append, and the round trips that extend it. Raft's own timeout is too short for a batch on a
+    /// busy machine.
     append: (Duration, Arc<RoundTrips>),
     elections: Arc<Elections>,
     /// For each peer, the latest term in which it acknowledged entries, and the highest index among them.
@@ -77,8 +79,9 @@ impl<T: Transport, S: Store> RaftNetwork<T, S> {
         let is_for_me = vote.leader_id.voted_for == self.me;
         let is_plausible = self.elections.is_plausible_term(term, asked.leader_id.term)
             && !(is_for_me && is_newer && term == asked.leader_id.term);
-        // This node never stood in that term, but an honest peer can have the vote from a liar's reply. It then rejects
-        // every earlier leader, so ignoring it would cut it off for good. Raft gets the term without the false candidacy.
+        // This node never stood in that term, but an honest peer can have the vote from a Byzantine node's reply. It
+        // then rejects every earlier leader, so ignoring it would cut it off for good. Raft gets the term without the
+        // false candidacy.
         let vote = if is_for_me && is_newer { RaftVote::new(term, raft_id(peer)) } else { vote };
         (is_plausible && (!is_newer || self.elections.accepts_newer_vote(peer))).then_some(vote)
     }
@@ -123,7 +126,8 @@ impl<C: NodeTypes, T: Transport, S: Store> RaftNetworkFactory<C> for RaftNetwork
 }
 
 impl<T: Transport, S: Store> RaftPeer<T, S> {
-    /// Every failure is reported as unreachable, so that Raft backs off before it retries.
+    /// Sends one call on the Raft lane. Every failure is reported as unreachable, so that Raft backs off before it
+    /// retries.
     async fn exchange<C: NodeTypes>(&self, call: RaftCall, timeout: Duration) -> Result<RaftAnswer, Unreachable<C>> {
         let target = self.target.ok_or_else(|| failed("no such node"))?;
         self.network.elections.check_not_rolled_back(target).map_err(failed)?;
@@ -224,7 +228,8 @@ fn failed<C: NodeTypes>(error: impl Display) -> Unreachable<C> {
     Unreachable::from_string(error.to_string())
 }
 
-/// Raft stores and computes with what a reply claims, so one that no honest node can give counts as no reply.
+/// The error for a reply that no honest node can give. It counts as no reply, because Raft would store its claims and
+/// compute with them.
 fn implausible<C: NodeTypes>() -> Unreachable<C> {
     failed("no honest node could have sent this reply")
 }
@@ -282,7 +287,8 @@ impl<C: NodeTypes, T: Transport, S: Store> RaftNetworkV2<C> for RaftPeer<T, S> {
     }
 
     async fn vote(&mut self, mut rpc: VoteRequest<C>, option: RPCOption) -> Result<VoteResponse<C>, RPCError<C>> {
-        // No voter takes a candidate's word for a transfer of leadership. Each has ended the lease when the leader told it.
+        // Voters do not trust a candidate's claim of a transfer. Each ends the leader's lease when the leader tells it
+        // to.
         rpc.leadership_transfer = false;
         let term = rpc.vote.leader_id.term;
         let (answer, grant): (VoteResponse<C>, _) =

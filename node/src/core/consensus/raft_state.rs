@@ -33,7 +33,7 @@ use crate::store::{AnyTables, Batch, Change, Column, Store};
 
 const APPLIED: &[u8] = b"a";
 
-/// A request, by its client and its id.
+/// Identifies a request by its client's key and its request id.
 pub type RequestName = (PublicKey, RequestId);
 
 /// What the state machine reports to the core.
@@ -41,11 +41,11 @@ pub type RequestName = (PublicKey, RequestId);
 pub enum Event {
     /// An entry was applied.
     Applied {
-        /// Its index.
+        /// The entry's log index.
         index: u64,
-        /// Its outcome.
+        /// The outcome of applying the entry.
         outcome: Outcome,
-        /// The history root after it.
+        /// The history root after the entry.
         root: Digest,
         /// The request whose outcome was recorded.
         recorded: Option<RequestName>,
@@ -56,7 +56,7 @@ pub enum Event {
     SnapshotBuilt(Head),
     /// The tables were replaced by a snapshot.
     Installed {
-        /// Its index.
+        /// The index of the snapshot's last entry.
         index: u64,
     },
 }
@@ -85,7 +85,7 @@ struct DueSnapshot {
 /// The function that applies an entry.
 pub type Apply = fn(&mut Overlay<'_, AnyTables>, &Genesis, u64, LogEntry<'_>) -> Result<state::Applied, StoreFault>;
 
-/// The state machine.
+/// Raft's state machine, which applies committed entries to the replicated tables in the store.
 pub struct StateMachine<S: Store> {
     store: S,
     genesis: Arc<Genesis>,
@@ -361,7 +361,7 @@ impl DueSnapshot {
         self.describe(SnapshotStore::new(store).write(&self.view, self.last_log_id.index)?)
     }
 
-    /// The same on a running node: off its threads, and with a pause after each chunk.
+    /// Writes the chunks without delaying a running node: on a blocking thread, and with a pause after each chunk.
     async fn write_paced<C: NodeTypes, S: Store>(mut self, store: &S) -> io::Result<(Snapshot, Head)> {
         let mut written = Written::default();
         loop {

@@ -69,7 +69,8 @@ impl<P: Platform> Reconfiguration<P> {
         })
     }
 
-    /// Signs membership changes as a previous voter or a member. They are synced first: a signer must not forget them.
+    /// Signs membership changes as a previous voter or a member. The store is synced first, so that this node cannot
+    /// lose a change that it has signed.
     pub(crate) async fn endorse_changes(&self) -> Result<(), Refusal> {
         let owed = links::owed_endorsements(&self.cx.tables(), self.cx.me).or_stop(&self.cx)?;
         if owed.is_empty() {
@@ -191,9 +192,9 @@ impl<P: Platform> Reconfiguration<P> {
         Ok(())
     }
 
-    /// The barrier before Raft is reconfigured, after which departing voters cannot be asked any more. A majority of
-    /// the previous voters must have signed the change and, if they can in time, enough to end every lease that rests
-    /// on them.
+    /// Whether Raft may be reconfigured for a membership version, after which departing voters cannot be asked any
+    /// more. A majority of the previous voters must have signed the change and, if they can in time, enough to end
+    /// every lease that rests on them.
     fn is_barrier_passed(&self, version: u64) -> Result<bool, StoreFault> {
         let tables = self.cx.tables();
         if !links::is_proved(&tables, version)? {

@@ -12,17 +12,17 @@ use symbolon_protocol::wire::{decode, encode};
 
 use crate::store::{Batch, Column, Store};
 
-/// Records, by index.
+/// The key prefix of records, by log index.
 pub(crate) const RECORD: u8 = b'r';
-/// The indices of each request's entries, by request id.
+/// The key prefix of the index from a request id to the log indices of its entries.
 pub(crate) const BY_REQUEST: u8 = b'q';
-/// Missing records: from the index in the key up to, but excluding, the one in the value.
+/// The key prefix of ranges of missing records: from the index in the key up to, but excluding, the one in the value.
 const GAP: u8 = b'g';
-/// The last pruned record, whose leaf proves its age.
+/// The key of the last pruned record, whose leaf proves its age.
 const REMOVED: &[u8] = b"k";
-/// The newest accepted checkpoint, as a signed note.
+/// The key of the newest accepted checkpoint, as a signed note.
 const CHECKPOINT: &[u8] = b"c";
-/// The size and root of the largest checkpoint that this node signed as a holder.
+/// The key of the size and root of the largest checkpoint that this node signed as a holder.
 const SIGNED: &[u8] = b"s";
 
 const MAX_GAPS: usize = 1_024;

@@ -31,16 +31,16 @@ use crate::core::types::{EntryBytes, Platform};
 
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// Nodes that know this state version can be asked to take over.
+/// The lowest state version that a node must support to be asked to take over as leader.
 const TRANSFER_SINCE: u32 = 4;
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 const TRANSFER_POLL: Duration = Duration::from_millis(5);
-/// Round trips of a commit or a read through the leader: forwarding, the append or heartbeat that is in flight, the next
-/// one, and the commit index.
+/// Round trips of a commit or a read through the leader: forwarding, the append or heartbeat that is in flight, the
+/// next one, and the commit index.
 const LEADER_ROUND_TRIPS: u32 = 4;
 /// The minimum interval between catch-ups triggered by unknown clients.
 const UNKNOWN_CLIENT_INTERVAL_MS: u64 = 20;
-/// Each holds a request slot that registered clients need.
+/// The most requests of unknown clients that may wait for a catch-up. Each holds a slot that registered clients need.
 const UNKNOWN_CLIENTS_WAITING: usize = 64;
 /// A node that lacks more entries than this does not catch up while a request waits.
 const FAR_BEHIND: u64 = 1_024;
@@ -56,7 +56,8 @@ pub(super) enum Eligibility {
 }
 
 impl Eligibility {
-    /// Until a change of voters is complete, the only eligible node may be one that Raft cannot elect yet.
+    /// Whether a leader refuses proposals so that it can be replaced. It does not while the voters change, since the
+    /// only eligible node may be one that Raft cannot elect yet.
     fn refuses_proposals(self, voters: &VoterSets) -> bool {
         self == Self::Replaceable && voters.is_settled()
     }
@@ -161,7 +162,7 @@ impl<P: Platform> Replica<P> {
         .to_owned()
     }
 
-    /// Reads Raft's metrics. The closure keeps their lock from being held across an await.
+    /// Reads Raft's metrics. Taking a closure keeps their lock from being held across an await.
     pub(crate) fn metrics<R>(&self, read: impl FnOnce(&RaftMetrics<P::Raft>) -> R) -> R {
         read(&self.raft.metrics().borrow_watched())
     }
@@ -285,8 +286,8 @@ impl<P: Platform> Replica<P> {
         matches!(Box::pin(P::timeout(limit, reached)).await, Ok(Some(true)))
     }
 
-    /// Keeps heartbeats frequent on a fast network, although Raft's own interval must allow for a slow one. A read sends
-    /// one round of them; Raft's explicit trigger would log a line each time.
+    /// Keeps heartbeats frequent on a fast network, although Raft's own interval must allow for a slow one. A read
+    /// sends one round of them; Raft's explicit trigger would log a line each time.
     pub(crate) async fn send_heartbeats(self: Arc<Self>) {
         loop {
             P::sleep(self.cx.timing.heartbeat).await;
@@ -305,8 +306,8 @@ impl<P: Platform> Replica<P> {
         self.peers.applied_by_majority().is_some_and(|majority| majority.saturating_sub(applied) > FAR_BEHIND)
     }
 
-    /// Refuses at once to use shares while this node is far behind, so that the request goes to another. It reads no table, because a
-    /// snapshot may be replacing them.
+    /// Refuses at once to use shares while this node is far behind, so that the request goes to another. It reads no
+    /// table, because a snapshot may be replacing them.
     pub(crate) fn check_not_far_behind(&self) -> Result<(), Refusal> {
         if !self.is_far_behind(self.applied_index().unwrap_or(0)) {
             return Ok(());
@@ -334,7 +335,7 @@ impl<P: Platform> Replica<P> {
         }
     }
 
-    /// Like [`Self::catch_up`], for a client's read. Concurrent reads share the round of heartbeats that it takes.
+    /// Catches up with the leader before a client's read. Concurrent reads share the round of heartbeats that it takes.
     pub(crate) async fn catch_up_for_read(&self, timeout: Duration) -> bool {
         self.read_rounds.join(std::future::ready(()), self.catch_up(timeout)).await
     }

@@ -13,7 +13,8 @@ pub(super) struct Rounds {
 }
 
 impl Rounds {
-    /// If this caller has to run the round, it awaits `pause`, during which others can still join, and then `catch_up`.
+    /// Returns the result of a catch-up that began after this call. A caller that has to run the round itself awaits
+    /// `pause`, during which others can still join, and then `catch_up`.
     pub(super) async fn join(&self, pause: impl Future<Output = ()>, catch_up: impl Future<Output = bool>) -> bool {
         let begun = self.begun.load(Ordering::SeqCst);
         let mut last = self.last.lock().await;

@@ -1,4 +1,4 @@
-//! What the boots with which peers call show over time: a crash loop, or a second process with a peer's identity.
+//! Tracks the boots that peers present, to detect a crash loop or a second process with a peer's identity.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
@@ -10,11 +10,11 @@ use crate::core::lock;
 /// A peer is in a crash loop if it has started [`STARTS`] times within this long.
 pub(crate) const RESTART_WINDOW_MS: u64 = 15 * 60_000;
 const STARTS: u64 = 5;
-/// A delayed greeting from an earlier run comes once. Refused ones that go on for this long come from a running copy.
+/// Refused greetings that go on for this long come from a running copy. A delayed one from an earlier run comes once.
 const COPY_AFTER_MS: u64 = 3_000;
 /// How long a copy is reported after its last greeting.
 const COPY_FOR_MS: u64 = 60_000;
-/// The boots that are remembered of one peer.
+/// The number of boots that are remembered for each peer.
 const KEPT: usize = 64;
 
 struct Boot {
@@ -29,12 +29,12 @@ struct Refusals {
 
 #[derive(Default)]
 struct Seen {
-    /// Oldest first.
+    /// The peer's accepted boots, oldest first.
     boots: VecDeque<Boot>,
     refusals: Option<Refusals>,
 }
 
-/// Times are those of the boot clock.
+/// The accepted and refused boots of each peer. Times are boot time in milliseconds.
 #[derive(Default)]
 pub(crate) struct Sightings(Mutex<BTreeMap<NodeId, Seen>>);
 
@@ -48,7 +48,7 @@ impl Sightings {
         }
     }
 
-    /// Notes a greeting with another boot than the one that is accepted.
+    /// Notes that a peer presented a boot other than the accepted one.
     pub(crate) fn refused(&self, peer: NodeId, now_ms: u64) {
         let mut all = lock(&self.0);
         let refusals = &mut all.entry(peer).or_default().refusals;
@@ -56,7 +56,8 @@ impl Sightings {
         *refusals = Some(Refusals { first_ms: ongoing.map_or(now_ms, |seen| seen.first_ms), last_ms: now_ms });
     }
 
-    /// How often a peer has started recently, if that is a crash loop. It is unknown when its first boot here began.
+    /// How often a peer has started recently, if that is a crash loop. The first boot that this node saw is not
+    /// counted, since its start time is unknown.
     pub(crate) fn crash_loop(&self, peer: NodeId, now_ms: u64) -> Option<u64> {
         let all = lock(&self.0);
         let later = all.get(&peer)?.boots.iter().skip(1);

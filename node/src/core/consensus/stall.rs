@@ -18,7 +18,7 @@ const SILENCE_MS: u64 = 5_000;
 #[derive(Debug, Default)]
 pub(super) struct StallDetector {
     following: Option<Following>,
-    /// The stalled leader, and until when it is excluded.
+    /// The stalled leader, and until when it is excluded from leading.
     excluded: Option<(u64, u64)>,
     /// The last observed state time, Unix milliseconds.
     state_ms: u64,
@@ -32,7 +32,7 @@ struct Following {
     /// The start of the timeout, which moves forward with state time.
     since: u64,
     last_call: u64,
-    /// Whether it has named a successor, which then inherits its timeout.
+    /// Whether the leader has named a successor, which then inherits its timeout.
     is_leaving: bool,
 }
 
@@ -69,8 +69,8 @@ impl StallDetector {
         true
     }
 
-    /// Whether a leader may name a successor. Otherwise two peers could keep leadership between them, and never be seen to
-    /// stall. An honest successor must have time for the tick that is due.
+    /// Whether a leader may name a successor. Otherwise two peers could keep leadership between them, and never be seen
+    /// to stall. An honest successor must have time for the tick that is due.
     pub(super) fn accepts_transfer(&mut self, leader: &RaftVote, now: u64) -> bool {
         let is_in_time = |following: &&mut Following| {
             following.leader == *leader && now.saturating_sub(following.since) < TICK_MS + SILENCE_MS

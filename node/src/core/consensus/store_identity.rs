@@ -15,13 +15,13 @@ pub const STORE_FORMAT: u32 = 3;
 /// A store's first record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FormatRecord {
-    /// The format. A later release migrates older formats and refuses newer ones.
+    /// The store's format version. A later release migrates older formats and refuses newer ones.
     pub format: u32,
-    /// The cluster.
+    /// The cluster that the store belongs to.
     pub cluster: ClusterId,
-    /// The node.
+    /// The node that the store belongs to.
     pub node: NodeId,
-    /// The store.
+    /// The store's random id, which distinguishes it from a later store of the same node.
     pub store: StoreId,
 }
 symbolon_protocol::wire_struct!(FormatRecord { format, cluster, node, store });

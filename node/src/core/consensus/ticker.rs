@@ -12,7 +12,7 @@ use super::{Consensus, Peers, Replica};
 use crate::core::context::NodeContext;
 use crate::core::types::Platform;
 
-/// A tick is ordered on demand only if state time is this far behind, so that nobody can fill the log with them. Milliseconds.
+/// How far state time must lag before a tick is proposed on demand, so that nobody can fill the log with ticks.
 const INTERVAL_MS: u64 = 1_000;
 const TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -39,7 +39,7 @@ impl<P: Platform> Ticker<P> {
         self.replica.catch_up(TIMEOUT).await;
     }
 
-    /// Orders a tick as the leader, unless one is under way or state time is recent.
+    /// Proposes a tick as the leader, unless one is under way or state time is recent.
     pub(crate) async fn propose(&self) -> Result<(), Refusal> {
         let Ok(_proposing) = self.proposing.try_lock() else { return Ok(()) };
         let clocks = self.replica.clocks()?;

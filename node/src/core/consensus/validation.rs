@@ -27,12 +27,13 @@ pub(super) struct Validator {
     pub(super) members: BTreeSet<u64>,
     /// The voter sets that Raft may use: those before and after the applied changes.
     pub(super) sets: Vec<BTreeSet<u64>>,
-    /// Terms up to this one are plausible whatever the time.
+    /// The highest term that is plausible whatever the time.
     pub(super) term: u64,
     /// The term that Raft had when it had applied `applied`.
     pub(super) current_term: u64,
     pub(super) now_ms: u64,
-    /// Entries up to this index may be dated ahead: they were committed under clocks that have since been corrected.
+    /// The highest index that a majority has applied. Entries up to it may be dated ahead: they were committed under
+    /// clocks that have since been corrected.
     pub(super) applied_by_majority: Option<u64>,
     pub(super) applied: Option<RaftLogId>,
 }
@@ -139,7 +140,8 @@ impl Validator {
     ) -> Result<Option<RaftLogId>, Rejection> {
         self.check_sender(from, &rpc.vote)?;
         if rpc.vote.committed && rpc.vote.leader_id.term < self.current_term {
-            // A deposed leader's delayed entries may well conflict. Raft gets none of them, and tells it the current term.
+            // A deposed leader's delayed entries may well conflict. Raft gets none of them, and tells it the current
+            // term.
             *rpc = AppendEntriesRequest { vote: rpc.vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
             return Ok(None);
         }

@@ -25,9 +25,10 @@ use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::lock;
 use crate::core::types::{Environment, Platform};
 
-/// Inputs that may wait for an attempt's task. More are dropped, as by a network: peers resend, and the task polls the log.
+/// The most inputs that may wait for an attempt's task. More are dropped, as a network might drop them: peers resend,
+/// and the task polls the log.
 const INBOX: usize = 256;
-/// Attempts that this node takes part in at a time.
+/// The most attempts that this node takes part in at a time.
 const CAPACITY: usize = 256;
 /// Every node joins this many operations in the same order, so that these always have all of their participants.
 const COMMON: usize = CAPACITY / 2;
@@ -43,7 +44,7 @@ pub(crate) struct Attempts<P: Platform> {
 
 #[derive(Default)]
 struct Joined {
-    /// By the digest of the attempt. Removing a task ends it.
+    /// The running tasks, by the digest of their attempt. Removing a task ends it.
     tasks: BTreeMap<Digest, Task>,
     early: EarlyMessages,
     /// Operations examined since the last full scan.
@@ -53,7 +54,7 @@ struct Joined {
 struct Task {
     operation: OperationId,
     inbox: mpsc::Sender<Input>,
-    /// For RSA, the sources of what is in the inbox. It drains slowly, so each gets one place.
+    /// For RSA, the sources of the inputs in the inbox. The inbox drains slowly, so each source may have only one.
     sources: Option<BTreeSet<Option<NodeId>>>,
     progress: Option<(Phase, BTreeSet<NodeId>)>,
 }
@@ -78,7 +79,8 @@ impl<P: Platform> Attempts<P> {
         Arc::new(Self { cx, members, host, began: Notify::default(), joined: Mutex::default() })
     }
 
-    /// Joins attempts as soon as they begin. A full scan is expensive with many operations, so it runs only periodically.
+    /// Joins attempts as soon as they begin. A full scan is expensive with many operations, so it runs only
+    /// periodically.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut scanned = None;
         let mut cursor = None;
@@ -97,12 +99,13 @@ impl<P: Platform> Attempts<P> {
         }
     }
 
-    /// An attempt may have begun or ended.
+    /// Makes the background task look for attempts that have begun or ended.
     pub(crate) fn wake(&self) {
         self.began.notify_one();
     }
 
-    /// Leaves attempts that are over. Joins the common ones, and then others in rotation from `cursor` while there is room.
+    /// Leaves attempts that are over. Joins the common ones, and then others in rotation from `cursor` while there is
+    /// room.
     fn scan(self: &Arc<Self>, cursor: &mut Option<OperationId>) -> Result<(), StoreFault> {
         lock(&self.joined).known.clear();
         lock(&self.joined).early.expire(self.cx.boot_ms());
@@ -152,7 +155,7 @@ impl<P: Platform> Attempts<P> {
         });
     }
 
-    /// An attempt of an operation has ended. The next one may have been joined already.
+    /// Ends the task of an operation's finished attempt. The next attempt may have been joined already.
     pub(crate) fn leave_operation(&self, operation: &OperationId) -> Result<(), StoreFault> {
         lock(&self.joined).known.remove(operation);
         self.leave_ended(|of| of == operation)
@@ -183,14 +186,14 @@ impl<P: Platform> Attempts<P> {
         }
     }
 
-    /// The log has recorded a vote in an operation.
+    /// Tells an operation's tasks that the log has recorded a vote in it.
     pub(crate) fn note_advanced(&self, operation: &OperationId) {
         for task in lock(&self.joined).tasks.values_mut().filter(|task| task.operation == *operation) {
             task.push(Input::Log);
         }
     }
 
-    /// Alternates between ticks and the inbox, so that neither can starve the other.
+    /// Runs an attempt to its end. It alternates between ticks and the inbox, so that neither can starve the other.
     async fn drive(&self, mut attempt: Attempt, mut inputs: mpsc::Receiver<Input>) -> Result<(), Refusal> {
         let digest = attempt.ceremony().digest();
         let started = P::now();

@@ -29,7 +29,7 @@ use crate::store::{PrivateTables, commit};
 /// How long a committed vote is not proposed again, in milliseconds.
 const VOTE_MS: u64 = 10_000;
 
-/// The node as attempts and the reconciler use it.
+/// The node's implementation of [`Host`], which attempts and the reconciler share.
 pub(super) struct DealingHost<P: Platform> {
     cx: Arc<NodeContext<P>>,
     peers: Arc<Peers<P>>,
@@ -43,7 +43,7 @@ pub(super) struct DealingHost<P: Platform> {
     worker: tokio::sync::Mutex<()>,
 }
 
-/// What a step leaves to its caller.
+/// The results of a step's effects that its caller must handle.
 #[derive(Default)]
 pub(super) struct Performed {
     /// The share that was staged, as read back.
@@ -83,7 +83,8 @@ impl<P: Platform> DealingHost<P> {
         })
     }
 
-    /// Runs one expensive computation at a time and yields after each, so that signing never queues behind many of them.
+    /// Runs one expensive computation at a time and yields after each, so that signing never queues behind many of
+    /// them.
     pub(super) async fn in_turn<R: Send>(&self, compute: impl FnOnce() -> R + Send) -> R {
         let _turn = self.turn.lock().await;
         let done = compute();
@@ -91,7 +92,8 @@ impl<P: Platform> DealingHost<P> {
         done
     }
 
-    /// Runs one RSA computation at a time on a worker thread. On this one it would delay Raft and leases for too long.
+    /// Runs one RSA computation at a time on a worker thread. On the runtime's thread it would delay Raft and leases
+    /// for too long.
     pub(super) async fn on_worker<R: Send + 'static>(
         self: &Arc<Self>,
         compute: impl FnOnce(&Self) -> R + Send + 'static,
@@ -131,7 +133,8 @@ impl<P: Platform> DealingHost<P> {
         }
     }
 
-    /// Proposes a vote in the background. A repeat of a pending or recently committed vote is dropped, to spare a busy log.
+    /// Proposes a vote in the background. A repeat of a pending or recently committed vote is dropped, to spare a busy
+    /// log.
     fn vote(self: &Arc<Self>, payload: Payload) {
         let vote = tagged_hash("symbolon/vote/v1", &encode(&payload));
         let mut votes = lock(&self.votes);

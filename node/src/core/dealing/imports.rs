@@ -30,7 +30,7 @@ pub(crate) struct Imports<P: Platform> {
     replica: Arc<Replica<P>>,
     shares: Arc<ShareStore<P>>,
     host: Arc<DealingHost<P>>,
-    /// Locked from the check of a share until its vote is durable.
+    /// The one-time keys to which importers encrypt shares. Locked from the check of a share until its vote is durable.
     keys: Arc<Mutex<OneTimeKeys>>,
 }
 
@@ -69,7 +69,7 @@ impl<P: Platform> Imports<P> {
             Ok((_, Outcome::Refused(refusal))) | Err(refusal) => refusal,
             Ok(_) => return Ok(()),
         };
-        // The leader refuses a vote that it has already, as from an import that was interrupted.
+        // The leader refuses a vote that the log already has, for example after an interrupted import.
         if refusal.code == ErrorCode::WrongState {
             self.replica.catch_up(CATCH_UP).await;
         }

@@ -1,4 +1,4 @@
-//! The life of shares: DKG, import and resharing, then activation, healing and erasure.
+//! The lifecycle of shares: DKG, import and resharing, then activation, healing and erasure.
 
 pub(crate) mod attempts;
 mod host;

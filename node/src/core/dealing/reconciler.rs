@@ -28,20 +28,20 @@ use crate::core::holder::shares::ShareStore;
 use crate::core::lock;
 use crate::core::types::{Platform, REST};
 
-/// Witnesses, and erasures, in one round.
+/// The most witness entries, and the most erasures, in one maintenance round.
 const BATCH: usize = 256;
-/// How long a round waits for one of them to be committed. A later round proposes it again.
+/// How long a round waits for a witness entry or an erasure to be committed. A later round proposes it again.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause between two searches for orphaned shares, in milliseconds.
 const ORPHANS_MS: u64 = 500;
-/// Shares examined in one search.
+/// The number of shares examined in one search for orphans.
 const SHARES_AT_ONCE: usize = 128;
 /// Missing shares requested in one round.
 const NEEDS_AT_ONCE: usize = 8;
 /// Versions surveyed before other tasks run: about a millisecond of work.
 const SURVEY_PAGE: usize = 16;
 
-/// The work that this node owes for its shares.
+/// Brings this node's shares in line with the replicated state: it witnesses activations, erases and heals.
 pub(crate) struct Reconciler<P: Platform> {
     cx: Arc<NodeContext<P>>,
     replica: Arc<Replica<P>>,
@@ -67,7 +67,8 @@ impl<P: Platform> Reconciler<P> {
         })
     }
 
-    /// Looks for versions that lack this node's witness, for shares that it lacks, and for the key that must be the freshest.
+    /// Looks for versions that lack this node's witness, for shares that it lacks, and for the smallest staleness bound
+    /// among its keys.
     pub(crate) async fn survey(self: Arc<Self>) {
         let mut after = Vec::new();
         loop {
@@ -113,7 +114,8 @@ impl<P: Platform> Reconciler<P> {
     pub(crate) async fn propose_witnesses(&self) -> Result<(), Refusal> {
         let owed: Vec<_> = lock(&self.owed).iter().copied().take(BATCH).collect();
         let proposals = owed.into_iter().map(|(key, version)| async move {
-            // First, because the next epoch may be activated, and owe a witness again, while this one is under way.
+            // Removed first, because the next epoch may be activated, and owe a witness again, while this one is under
+            // way.
             lock(&self.owed).remove(&(key, version));
             let step = self.host.in_turn(|| reconcile::witness(&*self.host, key, version)).await.or_stop(&self.cx)?;
             if !self.propose(self.host.perform(step).await?.proposal).await {
@@ -124,7 +126,7 @@ impl<P: Platform> Reconciler<P> {
         try_join_all(proposals).await.map(drop)
     }
 
-    /// Erases the shares that are due, and says so in the log; concurrently too.
+    /// Erases the shares that are due, and reports each erasure in the log. The erasures run concurrently.
     pub(crate) async fn erase_due(&self) -> Result<(), Refusal> {
         let due = reconcile::due_erasures(&*self.host, self.cx.now_ms(), BATCH).or_stop(&self.cx)?;
         let erasures = due.into_iter().map(|owed| async move {
@@ -136,7 +138,7 @@ impl<P: Platform> Reconciler<P> {
         try_join_all(erasures).await.map(drop)
     }
 
-    /// Returns false if the payload was not committed in time.
+    /// Proposes a payload, if there is one. Returns false if it was not committed in time.
     async fn propose(&self, payload: Option<Payload>) -> bool {
         let Some(payload) = payload else { return true };
         self.replica.propose(&payload, PROPOSE_TIMEOUT).await.is_ok()
@@ -187,7 +189,7 @@ impl<P: Platform> Reconciler<P> {
         Ok(())
     }
 
-    /// A version was activated with new shares.
+    /// Notes that a version was activated with new shares, which this node must witness and may lack.
     pub(crate) fn on_activated(&self, key: KeyId, version: KeyVersion) {
         lock(&self.owed).insert((key, version));
         self.shares.note_need(key, version);

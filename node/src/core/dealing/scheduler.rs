@@ -33,18 +33,19 @@ const REFRESH_SPACING_MS: u64 = 100;
 const IN_USE_MS: u64 = 2_000;
 /// The leader counts as working through a backlog for this long after a redistribution began, milliseconds.
 const UNDER_WAY_MS: u64 = 1_000;
-/// Meanwhile a follower starts only the most overdue refresh, this often, in case the leader withholds it. Milliseconds.
+/// While the leader works through a backlog, a follower starts only the most overdue refresh, this often, in case the
+/// leader withholds it. Milliseconds.
 const FOLLOWER_SPACING_MS: u64 = 5_000;
 
 /// Spreads scheduled refreshes out, so that they do not delay signing.
 #[derive(Default)]
 struct Pacer {
     uses: u64,
-    /// These are boot times.
+    /// The boot time until which keys count as in use.
     in_use_until_ms: u64,
-    /// When this node last started a refresh.
+    /// The boot time at which this node last started a refresh.
     started_ms: Option<u64>,
-    /// When any redistribution last began.
+    /// The boot time at which any redistribution last began.
     seen_ms: Option<u64>,
 }
 
@@ -105,7 +106,7 @@ impl<P: Platform> Scheduler<P> {
         Ok(())
     }
 
-    /// A redistribution has begun.
+    /// Notes that a redistribution has begun, which followers take as a sign that the leader is starting refreshes.
     pub(crate) fn on_redistributing(&self) {
         lock(&self.pacer).seen_ms = Some(self.cx.boot_ms());
     }

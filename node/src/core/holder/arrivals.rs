@@ -1,4 +1,5 @@
-//! Batch verification of requests that use keys. A request yields once to others that are ready to run, so batching adds no delay.
+//! Batch verification of requests that use keys. A request yields once to others that are ready to run, so batching
+//! adds no delay.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
@@ -37,7 +38,7 @@ impl Arrivals {
         })
     }
 
-    /// Equivalent to [`SignedRequest::verify_command`].
+    /// Verifies a request in a batch with others, with the same result as [`SignedRequest::verify_command`].
     pub(super) async fn verify(&self, request: &SignedRequest) -> Verdict {
         let (sender, receiver) = oneshot::channel();
         lock(&self.waiting).push_back((request.clone(), sender));
@@ -47,7 +48,7 @@ impl Arrivals {
         receiver.await.map_err(|_| Refusal::new(ErrorCode::Internal, "the verification of a request ended without a result"))?
     }
 
-    /// Returns whether there were any.
+    /// Verifies one batch of the oldest waiting requests. Returns whether any were waiting.
     fn verify_oldest(&self) -> bool {
         let (requests, sender): (Vec<_>, Vec<_>) = {
             let mut waiting = lock(&self.waiting);

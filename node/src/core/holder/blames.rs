@@ -21,7 +21,7 @@ pub struct Blames<S> {
 }
 
 impl<S: Store> Blames<S> {
-    /// Opens those in a store.
+    /// Opens the blames in a store.
     pub fn new(store: S) -> Self {
         Self { store, numbering: Mutex::new(()) }
     }
@@ -34,7 +34,8 @@ impl<S: Store> Blames<S> {
         Ok(Some((number, decode(&value)?)))
     }
 
-    /// Stores a verified blame, evicting the oldest against that node if there are too many. It is durable after the next sync.
+    /// Stores a verified blame, evicting the oldest against that node if there are too many. It is durable after the
+    /// next sync.
     pub fn keep(&self, record: &BlameRecord) -> Result<(), StoreFault> {
         let _numbering = lock(&self.numbering);
         let accused = record.blame.accused;

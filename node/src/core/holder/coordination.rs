@@ -27,12 +27,13 @@ const _: () = assert!(HEDGE_MAX.as_millis() < ROUND.as_millis());
 pub(super) const ROUND: Duration = Duration::from_millis(1_500);
 /// The shortest delay before a hedged session asks other holders.
 const HEDGE_MIN: Duration = Duration::from_millis(limits::SIGN_PATIENCE_MS);
-/// The longest. In between, the delay is a multiple of the typical response time: when all are slow, hedging only adds load.
+/// The longest delay before a hedged session asks other holders. Within the bounds, the delay is a multiple of the
+/// typical response time: when all are slow, hedging only adds load.
 const HEDGE_MAX: Duration = Duration::from_millis(1_200);
 const HEDGE_FACTOR: u32 = 4;
 /// Retries of a request whose shares change under it.
 const RETRIES: u32 = 3;
-/// The backoff step between them, for holders that apply the change later than this node.
+/// The backoff step between retries, for holders that apply the change later than this node.
 const BACKOFF: Duration = Duration::from_millis(100);
 /// How long a busy node keeps to the same holders, in milliseconds.
 const AFFINITY_MS: u64 = 64;
@@ -132,7 +133,8 @@ impl<P: Platform> Coordination<P> {
         self.serials.assign(claim, (auth_context.core(), auth_context.limits()), wanted).await
     }
 
-    /// The reply to a request that is refused before any holder sees it. Nobody else would record that.
+    /// Refuses a request before any holder sees it. If the caller is at fault, the refusal is recorded in this node's
+    /// usage log, since no holder will record it.
     pub(super) fn refuse_early(
         &self,
         caller: &Caller<impl UseRequest>,
@@ -150,7 +152,7 @@ impl<P: Platform> Coordination<P> {
     /// Prepares another attempt after holders refused, if that can help.
     ///
     /// # Errors
-    /// The reply to the client, if it cannot.
+    /// The final refusal for the client, if another attempt cannot help.
     pub(super) async fn prepare_retry(
         &self,
         refusal: Refusal,
@@ -177,8 +179,9 @@ impl<P: Platform> Coordination<P> {
         (self.median_latency() * HEDGE_FACTOR).clamp(HEDGE_MIN, HEDGE_MAX).max(self.cx.round_trips.longest() * 3 / 2)
     }
 
-    /// The other reachable holders, rotated at random to spread the load. A busy node rotates by time instead, so that its calls
-    /// share packets; as each node counts from its own position, they pick different holders. Those far behind come last.
+    /// The other reachable holders, rotated at random to spread the load. A busy node rotates by time instead, so that
+    /// its calls share packets; as each node counts from its own position, they pick different holders. Those far
+    /// behind come last.
     pub(super) fn other_holders(&self, core: &CertificateCore, random_byte: u8) -> Vec<NodeId> {
         let (before, after) =
             core.holders.split_at(core.holders.iter().position(|node| *node == self.cx.me).unwrap_or(0));
@@ -206,7 +209,7 @@ impl<P: Platform> Coordination<P> {
         all.get(all.len().saturating_sub(1) / 2).copied().unwrap_or_default()
     }
 
-    /// Spells out an entry `NODE: CODE`.
+    /// Rewrites a holder's refusal, given as `NODE: CODE`, with the node's name.
     fn describe_refusal(&self, entry: &str) -> String {
         let parts = entry.split_once(": ").and_then(|(node, code)| Some((NodeId::new(node.parse().ok()?)?, code)));
         let Some((node, code)) = parts else { return entry.to_owned() };

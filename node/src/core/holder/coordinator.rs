@@ -1,4 +1,5 @@
-//! This node as a coordinator of signatures. It has no authority: it asks holders, aggregates their shares, and replaces those that fail.
+//! This node as a coordinator of signatures. It has no authority: it asks holders, aggregates their shares, and
+//! replaces those that fail.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -35,9 +36,9 @@ use crate::core::types::{Environment, Platform};
 pub struct Signed {
     /// One signature per message.
     pub signatures: Vec<[u8; 64]>,
-    /// The certificate core under which they verify.
+    /// The certificate core under which the signatures verify.
     pub core: CertificateCore,
-    /// Who signed.
+    /// The holders that signed.
     pub holders: Vec<NodeId>,
     /// The number of holder sets tried.
     pub attempts: u32,
@@ -86,7 +87,7 @@ impl<P: Platform> SigningCoordinator<P> {
         self.coordinate_verified(request, verified, messages).await
     }
 
-    /// Verifies a request from the network. This node's own requests are refused there, as replays.
+    /// Verifies a request from the network. One that this node signed itself is refused, since it can only be a replay.
     pub(crate) async fn verify_arrival(&self, request: &SignedRequest) -> Result<VerifiedRequest<Command>, Refusal> {
         if request.signatures.iter().any(|signature| signature.signer == self.cx.identity.public()) {
             return Err(Refusal::new(ErrorCode::PermissionDenied, "a request signed by this node is not accepted from the network"));

@@ -1,4 +1,5 @@
-//! This node's part in evaluations, as holder and as coordinator. It sees neither plaintexts nor the partials of other holders.
+//! This node's part in evaluations, as holder and as coordinator. It sees neither plaintexts nor the partials of other
+//! holders.
 
 pub(crate) mod envelopes;
 
@@ -33,9 +34,9 @@ use crate::core::types::{Environment, Platform};
 /// The result of a request to evaluate.
 #[derive(Debug)]
 pub struct Evaluated {
-    /// One from each of a threshold of holders.
+    /// One contribution from each of a threshold of holders.
     pub contributions: Vec<Contribution>,
-    /// The certificate core of their shares.
+    /// The certificate core of the shares that contributed.
     pub core: Arc<CertificateCore>,
 }
 
@@ -113,8 +114,8 @@ impl<P: Platform> Evaluations<P> {
         self.contribute(&Caller { coordinator, request: Arc::new(request) }, call).await
     }
 
-    /// Waits for the serials that a call claims. The coordinator accepted the request, so if this node would refuse it, it is most
-    /// likely behind.
+    /// Whether this node should catch up before it answers a call; if not, waits for the serials that the call claims.
+    /// The coordinator accepted the request, so if this node would refuse it, it is most likely behind.
     async fn is_behind(&self, coordinator: NodeId, request: &Request, call: &Call) -> bool {
         match self.decide(request) {
             Ok(auth_context)

@@ -13,7 +13,7 @@ use crate::store::{Batch, Column, Store};
 
 /// A time is stored once it is this much newer than the stored one, which is what a restart can lose. Milliseconds.
 const PRECISION_MS: u64 = 60_000;
-/// Memory is emptied when it holds this many versions.
+/// The in-memory cache is emptied when it holds this many versions.
 const CAPACITY: usize = 65_536;
 
 struct Times {

@@ -45,7 +45,7 @@ pub(super) const CATCH_UP: Duration = Duration::from_millis(800);
 
 /// Checks what a member asks the log key to sign against this node's own history.
 pub(crate) trait StatementCheck: Send + Sync {
-    /// Only for requests with the purpose `Checkpoint`.
+    /// Checks the statement in a request with the purpose `Checkpoint`. It is called for no other request.
     fn check(&self, body: &RequestBody) -> Result<(), Refusal>;
 }
 

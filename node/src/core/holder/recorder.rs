@@ -1,6 +1,7 @@
 //! Writes usage records and syncs them.
 //!
-//! A flush costs about as much CPU time as a signature share, so a busy node delays it briefly to commit records in groups.
+//! A flush costs about as much CPU time as a signature share, so a busy node delays it briefly to commit records in
+//! groups.
 
 use std::future::Future;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -49,7 +50,7 @@ impl GroupCommit {
         F: Future<Output = Result<(), StoreFault>> + Send + 'static,
     {
         let mut next = lock(&self.0);
-        // One that has begun may have missed what was written since.
+        // A flush that has begun may have missed what was written since.
         if let Some((_, flush)) = next.as_ref().filter(|(begun, _)| !begun.load(Ordering::SeqCst)) {
             return flush.clone();
         }
@@ -90,7 +91,7 @@ impl<P: Platform> UsageRecorder<P> {
         Arc::new(Self { counter, cx, members, log, group: GroupCommit::default(), grants: AtomicU32::new(0) })
     }
 
-    /// What this node has left.
+    /// Reports this node's usage log size and limit, its free disk space, and any jump of its clock.
     pub(crate) fn capacity(&self) -> Capacity {
         let mut capacity = Capacity::default();
         (capacity.usage_log_bytes, capacity.usage_log_max_bytes) = self.log.fill();
@@ -129,7 +130,8 @@ impl<P: Platform> UsageRecorder<P> {
         self.record(body, decision)?;
         match (decision.used, body.key) {
             (Some((key, _)), _) => self.counter.count(key, body.client, decision.now_ms, true),
-            // Every holder may refuse one request, and a request may name any id.
+            // Only the coordinator counts a refusal, as every holder may refuse the same request. Its key may not
+            // exist.
             (None, Some(key)) if decision.refused.is_some() && decision.coordinator == self.cx.me => {
                 // The log ignores a refused request that is replayed.
                 if size_before != Some(self.log.fill().0) && self.cx.key_record(&key).or_stop(&self.cx)?.is_some() {
@@ -154,7 +156,7 @@ impl<P: Platform> UsageRecorder<P> {
         }
     }
 
-    /// Like [`Self::timed`], from a sample of the calls.
+    /// Runs `work`, and estimates the CPU time spent on the usage log from one call in [`GRANTS_PER_SAMPLE`].
     fn sampled<R>(&self, work: impl FnOnce() -> R) -> R {
         let count = self.grants.fetch_add(1, Ordering::Relaxed).wrapping_add(1);
         if count.is_multiple_of(GRANTS_PER_SAMPLE) { self.timed(GRANTS_PER_SAMPLE, work) } else { work() }

@@ -40,21 +40,21 @@ struct Remainder {
     epoch: Epoch,
 }
 
-/// What a request in flight has of a key's use limit.
+/// The part of a key's use limit that a request in flight has reserved.
 #[derive(Default)]
 pub(super) struct Claim {
     serials: Option<Allocation>,
-    /// Whether it was counted against the client's rate.
+    /// Whether the request was counted against the client's rate.
     is_counted: bool,
 }
 
 impl Claim {
-    /// Whether it has serials, as it does under a use limit.
+    /// Whether the request has serials, as it does under a use limit.
     pub(super) const fn has_serials(&self) -> bool {
         self.serials.is_some()
     }
 
-    /// A session id that carries its first serial, if it has any.
+    /// A session id that carries the request's first serial, if it has any.
     pub(super) fn session(&self, random: [u8; 16]) -> SigningSession {
         match (random, &self.serials) {
             ([a, b, c, d, e, f, g, h, ..], Some(taken)) => {
@@ -66,7 +66,7 @@ impl Claim {
 }
 
 struct Allocation {
-    /// The version and epoch that they are valid for.
+    /// The version and epoch that the serials are valid for.
     of: (KeyVersion, Epoch),
     first: u64,
     _using: OwnedRwLockReadGuard<()>,
@@ -98,7 +98,7 @@ impl Remainder {
 pub(crate) struct SerialPool<P: Platform> {
     cx: Arc<NodeContext<P>>,
     replica: Arc<Replica<P>>,
-    /// Client rates. Holders count too late to keep a client from using up serials.
+    /// The clients' rates of use. Holders enforce them too, but too late to keep a client from using up serials.
     rates: Mutex<Meter>,
     blocks: Mutex<BTreeMap<(KeyId, KeyVersion), Arc<Block>>>,
 }

@@ -1,7 +1,7 @@
 //! Shares at rest: a sealed record in the private store, and its key slot in the vault.
 //!
-//! Writing syncs the slot, then the record. Erasing syncs an intent, overwrites and syncs the slot, then removes the record.
-//! Either can therefore be finished or undone after a crash.
+//! Writing syncs the slot, then the record. Erasing syncs an intent, overwrites and syncs the slot, then removes the
+//! record. Either can therefore be finished or undone after a crash.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -32,9 +32,9 @@ const RECORD_ID: &str = "symbolon/share-record/v1";
 
 #[derive(Debug)]
 struct ShareRecord {
-    /// Digest of the certificate core that it belongs to.
+    /// The digest of the certificate core that the share belongs to.
     core: Digest,
-    /// Sealed under the key of its slot.
+    /// The share, sealed under the key of its slot.
     sealed: Bytes,
 }
 
@@ -53,9 +53,9 @@ pub fn unseal(vault: &(impl Vault + ?Sized), key: &[u8], record: &[u8]) -> Unsea
 /// A share that cannot be unsealed.
 #[derive(Debug)]
 pub struct UnreadableShare {
-    /// Its key, version and epoch.
+    /// The share's key, version and epoch, as text.
     pub share: String,
-    /// The cause.
+    /// Why the share cannot be unsealed.
     pub why: String,
 }
 
@@ -87,8 +87,8 @@ pub fn check_shares<S: Store>(
     }
 }
 
-/// Durably erases every key slot without a record. Such a slot is left by a crash between slot and record, or comes back with
-/// an old slot file. No share may be being staged, since its slot precedes its record.
+/// Durably erases every key slot without a record. Such a slot is left by a crash between slot and record, or comes
+/// back with an old slot file. No share may be being staged, since its slot precedes its record.
 pub(crate) async fn erase_orphaned_slots<S: Store>(store: &S, vault: &dyn Vault) -> Result<(), String> {
     let mut orphans: BTreeSet<[u8; 32]> = vault.records().into_iter().collect();
     if store.get(Column::Private, &private::paillier()).map_err(|e| e.to_string())?.is_some() {
@@ -118,7 +118,7 @@ pub(crate) struct ShareStore<P: Platform> {
     cx: Arc<NodeContext<P>>,
     members: Arc<Members<P>>,
     vault: Box<dyn Vault>,
-    /// Erasing a share evicts its key.
+    /// The FROST signer, whose cached key is evicted when a share is erased.
     frost: Arc<Frost>,
     healing: Mutex<Healing>,
     /// The versions whose share has failed to unseal.
@@ -263,7 +263,7 @@ impl<P: Platform> ShareStore<P> {
         self.healing().suspect(key, version);
     }
 
-    /// The noted versions.
+    /// The versions whose shares may need healing.
     pub(crate) fn healing(&self) -> MutexGuard<'_, Healing> {
         lock(&self.healing)
     }

@@ -1,4 +1,5 @@
-//! This node as a holder. It drives the release path of `symbolon-protocol`, and adds the waiting: for a lease, the log and the disk.
+//! This node as a holder. It drives the release path of `symbolon-protocol`, and adds the waiting: for a lease, the log
+//! and the disk.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -63,7 +64,8 @@ impl<P: Platform> Signer<P> {
         result.unwrap_or_else(|| Err(Refusal::new(ErrorCode::Internal, "a request got no decision")))
     }
 
-    /// The same for several requests, which share one sync of the usage log. Each has its own result, in their order.
+    /// Takes the contributions to several requests through the release path. The requests share one sync of the usage
+    /// log. Each has its own result, in their order.
     pub(super) async fn release_all<S>(
         &self,
         scheme: &S,
@@ -120,7 +122,7 @@ impl<P: Platform> Signer<P> {
         join_all(waits).await;
     }
 
-    /// Round 1 for a peer.
+    /// Answers round 1 of FROST for a peer that coordinates.
     pub(crate) async fn sign_round1(&self, coordinator: NodeId, round1: Arc<Round1>) -> Result<Commitments, Refusal> {
         let caller = Caller { coordinator, request: Arc::new(self.arrivals.verify_action(&round1.request).await?) };
         self.host.lease.await_fresh(&caller.request).await;
@@ -130,7 +132,7 @@ impl<P: Platform> Signer<P> {
         self.commit(&caller, &round1)
     }
 
-    /// Round 1 for this node's own coordinator.
+    /// Answers round 1 of FROST for this node's own coordinator.
     pub(super) async fn own_round1(&self, caller: &Caller, round1: &Arc<Round1>) -> Answer {
         self.host.lease.await_fresh(&caller.request).await;
         self.commit(caller, round1).map_or_else(Answer::Refused, |own| self.frost.own_answer(own, self.cx.now_ms()))
@@ -140,21 +142,21 @@ impl<P: Platform> Signer<P> {
         self.count_refusal(self.frost.commit(&self.gate, &self.host, caller, round1, &mut self.cx.env.rng()))
     }
 
-    /// Round 2 for a peer.
+    /// Answers round 2 of FROST for a peer that coordinates.
     pub(crate) async fn sign_round2(&self, coordinator: NodeId, round2: Arc<Round2>) -> Result<Shares, Refusal> {
         let _signing = self.cx.counters.signing_open.enter();
         let request = self.count_refusal(self.frost.request_of(coordinator, round2.session, self.cx.now_ms()))?;
         self.sign(&Caller { coordinator, request }, Package::Received(Signers::Committed(round2))).await
     }
 
-    /// A one-round session for a peer.
+    /// Signs in one round, with nonces from a batch, for a peer that coordinates.
     pub(crate) async fn sign_one_round(&self, coordinator: NodeId, one: OneRound) -> Result<Shares, Refusal> {
         let _signing = self.cx.counters.signing_open.enter();
         let request = Arc::new(self.arrivals.verify_action(&one.round1.request).await?);
         self.sign(&Caller { coordinator, request }, Package::Received(Signers::Drawn(one))).await
     }
 
-    /// Signature shares for a request that is verified.
+    /// Computes and releases the signature shares for a verified request.
     pub(super) async fn sign(&self, caller: &Caller, package: Package) -> Result<Shares, Refusal> {
         let result = self.release(&*self.frost, caller, package).await;
         self.cx.counters.share(&result);
@@ -168,7 +170,8 @@ impl<P: Platform> Signer<P> {
         result
     }
 
-    /// Catches up if this node does not know the serials that a session claims: they may have been granted a moment ago.
+    /// Catches up if this node does not know the serials that a session claims: they may have been granted a moment
+    /// ago.
     pub(super) async fn await_serials(
         &self,
         (core, limits): (&CertificateCore, UseLimits),
@@ -193,7 +196,7 @@ impl<P: Platform> Signer<P> {
 
     /// Makes a nonce batch for this node's own coordinator, which gets the commitments decoded.
     pub(super) async fn own_batch(&self, pairs: usize) -> Option<(Lot, Vec<Commitment>)> {
-        // Half of the room is left for nonces that are made on the spot.
+        // Half of the nonce capacity is left for nonces that are made on the spot.
         if self.frost.batched_for(self.cx.me) >= LOT_PAIRS_OPEN / 2 {
             return None;
         }
@@ -211,7 +214,8 @@ impl<P: Platform> Signer<P> {
         Ok(making)
     }
 
-    /// How many pairs of a batch are made before yielding. Few when idle, for latency; more under load, when turns are rare.
+    /// How many pairs of a batch are made before yielding. Few when idle, for latency; more under load, when turns are
+    /// rare.
     pub(super) fn step(&self, pairs: usize) -> usize {
         let open = usize::try_from(self.cx.counters.signing_open.get()).unwrap_or(usize::MAX);
         open.max(1).saturating_mul(2).max(pairs / STEPS)

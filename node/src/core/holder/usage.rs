@@ -22,15 +22,16 @@ use crate::store::{Batch, Column, Store, paged};
 
 pub(crate) const RECORD: u8 = b'u';
 const BY_REQUEST: u8 = b'q';
-/// Records that were removed while their requests could still be replayed. They keep their index rows, and only serve the replay check.
+/// The key prefix of records that were removed while their requests could still be replayed. They keep their index
+/// rows, and only serve the replay check.
 const RECENT: u8 = b'r';
 /// Key of the size of all records, bytes (u64, big-endian).
 pub(crate) const SIZE: &[u8] = b"t";
-/// Key of what is kept of removed records.
+/// The key of the [`Removed`] summary of pruned records.
 const REMOVED: &[u8] = b"k";
-/// Records that are read at once.
+/// The number of records that are read at once.
 const PAGE: usize = 256;
-/// Grants that a start reads into the replay window.
+/// The number of granted requests that are read into the replay window at start-up.
 const RESTORED_GRANTS: usize = 2_048;
 
 /// How far the log key may fill the log beyond its limit, so that revocation lists and checkpoints can still be signed.
@@ -57,9 +58,9 @@ pub(crate) fn request_key(request: &RequestId, sequence: u64) -> Vec<u8> {
 /// What remains of pruned records.
 #[derive(Debug, Default)]
 pub(crate) struct Removed {
-    /// The last one. The next record's hash link authenticates it, and with it its age.
+    /// The last pruned record. The next record's hash link authenticates it, and with it its age.
     pub(crate) last: Option<UsageRecord>,
-    /// Their total size.
+    /// The total size of the pruned records.
     pub(crate) bytes: u64,
 }
 symbolon_protocol::wire_struct!(Removed { last, bytes });
@@ -81,7 +82,7 @@ struct Tail {
     refused: BTreeSet<(u64, Digest)>,
 }
 
-/// What is in the store.
+/// The end and size of the part of the log that has been written to the store.
 struct Stored {
     end: End,
     bytes: u64,
@@ -137,7 +138,7 @@ impl<S: Store> UsageLog<S> {
         Ok(self.store.get(Column::Usage, &record_key(sequence))?.map(|bytes| decode(&bytes)).transpose()?)
     }
 
-    /// Those of the records `first..=last` that the store has.
+    /// Returns the stored records with the numbers `first` to `last`, inclusive, without decoding them.
     pub(crate) fn encoded_records(&self, first: u64, last: u64) -> Result<Vec<Row>, StoreFault> {
         let limit = usize::try_from(last.saturating_sub(first)).unwrap_or(0).saturating_add(1);
         let rows = self.store.scan(Column::Usage, &[RECORD], &record_key(first.saturating_sub(1)), limit)?;

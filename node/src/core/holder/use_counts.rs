@@ -28,7 +28,7 @@ const DAY_HOURS: u64 = DAY_MS / HOUR_MS;
 /// One client's uses of one key on one day.
 #[derive(Debug, Default, PartialEq)]
 struct Row {
-    /// By hour since 1970.
+    /// The counts by hour since the Unix epoch.
     hours: BTreeMap<u64, UseCounts>,
     last_ms: u64,
 }
@@ -79,7 +79,8 @@ impl<P: Platform> UseCounter<P> {
         self.flush_where(|_| true).await
     }
 
-    /// Takes one entry at a time, so a caller that is cancelled loses none.
+    /// Stores the pending counts of the wanted keys. It takes one entry at a time, so a caller that is cancelled loses
+    /// none.
     async fn flush_where(&self, is_wanted: impl Fn(&KeyId) -> bool) -> Result<(), StoreFault> {
         let entries = Vec::from_iter(lock(&self.pending).keys().filter(|(key, ..)| is_wanted(key)).copied());
         for (written, entry) in (1_usize..).zip(entries) {
@@ -129,7 +130,7 @@ impl<P: Platform> UseCounter<P> {
         let mut summary = UsageSummary::default();
         let since_ms = self.cx.store.read(Column::Private, &private::counted_since())?;
         summary.since_ms = since_ms.unwrap_or(self.cx.counters.started_ms);
-        // Newest first, so that the clients that are left out are those of longest ago.
+        // Newest first, so that a truncated summary omits the least recent clients.
         for day in (self.first_day()..=this_hour / DAY_HOURS).rev() {
             let prefix = private::use_counts(day, key, "");
             let rows = self.cx.store.scan(Column::Private, &prefix, b"", UsageSummary::CLIENTS + 1)?;

@@ -1,4 +1,5 @@
-//! How a token encrypts the seal key (`docs/spec/sealing.md`). Tokens differ in their mechanisms, and in who chooses the IV.
+//! How a token encrypts the seal key (`docs/spec/sealing.md`). Tokens differ in their mechanisms, and in who chooses
+//! the IV.
 
 use cryptoki::context::Pkcs11 as Module;
 use cryptoki::mechanism::aead::GcmParams;
@@ -21,7 +22,7 @@ use crate::seal::secret::Secret32;
 
 const DOMAIN: &str = "symbolon/seal/pkcs11/v1";
 const TAG_BITS: std::ffi::c_ulong = 128;
-/// The seal key and a tag.
+/// The length of an AES-GCM ciphertext: the seal key and a tag.
 const GCM_BYTES: usize = 32 + 16;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,12 +30,12 @@ const GCM_BYTES: usize = 32 + 16;
 pub(super) enum Cipher {
     #[default]
     AesGcm,
-    /// Without padding, over the seal key and its hash.
+    /// AES-CBC without padding, over the seal key and its hash.
     AesCbc,
 }
 
 impl Cipher {
-    /// Those that a token lists; all if it cannot list them.
+    /// The ciphers that a token lists, or all of them if it cannot list its mechanisms.
     pub(super) fn of(module: &Module, slot: Slot) -> Vec<Self> {
         let listed = module.get_mechanism_list(slot).ok();
         let all = [(Self::AesGcm, MechanismType::AES_GCM), (Self::AesCbc, MechanismType::AES_CBC)].into_iter();
@@ -105,7 +106,7 @@ fn encrypt(
     if cipher == Cipher::AesGcm && ciphertext.len() > GCM_BYTES {
         iv = ciphertext.split_off(GCM_BYTES);
     }
-    // The next seal under this key would repeat it.
+    // An all-zero IV was not chosen at random, and the next seal under this key would repeat it.
     if iv.iter().all(|byte| *byte == 0) {
         return Err("it neither accepts an IV nor chooses one".to_owned());
     }

@@ -18,15 +18,16 @@ use crate::seal::files::read_private;
 const MAX_PIN_BYTES: usize = 1024;
 const MARKER_PREFIX: &str = "pin-refused.";
 
-/// An empty file for each PIN that the token refused. A supervisor restarts the node without end, and many tokens lock
-/// without warning.
+/// Remembers each PIN that the token refused, as an empty file. A supervisor may restart the node indefinitely, and
+/// many tokens lock without warning.
 pub(super) struct RefusedPins<'a> {
     pub(super) directory: &'a Path,
     pub(super) salt: &'a [u8],
 }
 
 impl RefusedPins<'_> {
-    /// The name has only 16 bits of a hash, since a wrong PIN may resemble the right one.
+    /// The path of the marker for a PIN. Its name has only 16 bits of a hash, since a wrong PIN may resemble the right
+    /// one.
     fn marker(&self, pin: &[u8]) -> PathBuf {
         let hash = tagged_hash("symbolon/refused-pin/v1", &Zeroizing::new([self.salt, pin].concat()));
         let [first, second, ..] = *hash.as_bytes();
@@ -109,7 +110,8 @@ impl Pkcs11 {
     }
 }
 
-/// What an editor adds to a PIN file would use up one of the token's attempts.
+/// Strips the byte order mark and whitespace that an editor may add to a PIN file. They would use up one of the token's
+/// attempts.
 fn trimmed(text: Zeroizing<Vec<u8>>) -> Zeroizing<Vec<u8>> {
     Zeroizing::new(text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&text).trim_ascii().to_vec())
 }

@@ -36,7 +36,7 @@ use crate::seal::record::{NONCE_LEN, TAG_LEN, WrappingKey, open_in_place, seal_i
 use crate::seal::root::{Purpose, SealKey};
 use crate::seal::secret::{SECRET_LEN, Secret32};
 
-/// Length of the parts that are written as one piece before the segments, in bytes.
+/// Length of a page, in bytes. Each side of the header and of the sequence record fills one.
 pub(super) const PAGE_LEN: usize = 4096;
 /// Length of a sealed slot, in bytes.
 pub(super) const SLOT_LEN: usize = 128;
@@ -47,7 +47,7 @@ pub(super) const MAX_SLOTS: u32 = 1 << 20;
 /// Length of one side of a segment, in bytes.
 pub(super) const REGION_LEN: usize = SLOTS_PER_SEGMENT as usize * SLOT_LEN;
 
-/// Whole pages, so that no page holds slots of both sides.
+/// A region is a whole number of pages, so that no page holds slots of both sides.
 const _: () = assert!(REGION_LEN.is_multiple_of(PAGE_LEN));
 const _: () = assert!(MAX_SLOTS.is_multiple_of(SLOTS_PER_SEGMENT));
 const _: () = assert!(8 + NONCE_LEN + PLAIN_LEN + TAG_LEN == SLOT_LEN);
@@ -65,7 +65,7 @@ const RESERVED_LEN: usize = PLAIN_LEN - 1 - 32 - SECRET_LEN - 8;
 const STATE_FREE: u8 = 0;
 const STATE_USED: u8 = 1;
 
-/// Which of the two copies.
+/// One of the two copies in which every part of the file is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Side {
     A,
@@ -73,7 +73,7 @@ pub(super) enum Side {
 }
 
 impl Side {
-    /// Both, in the order in which they are written.
+    /// Both sides, in the order in which they are written.
     pub(super) const BOTH: [Self; 2] = [Self::A, Self::B];
 
     const fn number(self) -> u8 {
@@ -111,43 +111,43 @@ impl Side {
     }
 }
 
-/// What the header says beyond whose file it is.
+/// The header's fields other than the file's owner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Header {
     /// Slots in the file: a positive multiple of [`SLOTS_PER_SEGMENT`], once the file is made.
     pub(super) capacity: u32,
-    /// Raised with every change.
+    /// A counter that is incremented with every change.
     pub(super) generation: u64,
 }
 
-/// What one side of the header turned out to be.
+/// The result of decoding one side of the header.
 #[derive(Debug)]
 pub(super) enum HeaderSide {
     Good(Header),
-    /// Of another node or cluster.
+    /// The header belongs to another node or cluster.
     Foreign {
         node: u16,
         cluster: [u8; 32],
     },
-    /// Under another seal key.
+    /// The header was written under another seal key.
     OtherKey,
-    /// In another format.
+    /// The header has another format version.
     OtherFormat(u16),
     Damaged,
 }
 
-/// The sequence record.
+/// The sequence record, which remembers the store's last critical write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Sequence {
-    /// The number that is kept for the caller.
+    /// The store's sequence number.
     pub(super) value: u64,
-    /// Raised with every change.
+    /// A counter that is incremented with every change.
     pub(super) generation: u64,
 }
 
-/// One slot.
+/// One key slot, decrypted.
 pub(super) struct Slot {
-    /// Raised with every change, from 1; the side with the higher one wins.
+    /// A counter that starts at 1 and is incremented with every change; the side with the higher one wins.
     pub(super) generation: u64,
     pub(super) content: Content,
 }
@@ -159,7 +159,7 @@ pub(super) enum Content {
 }
 
 impl Content {
-    /// Whether both say the same.
+    /// Whether two slots have the same content. Keys are compared in constant time.
     pub(super) fn same(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Free, Self::Free) => true,
@@ -180,7 +180,7 @@ pub(super) struct FileKeys {
 }
 
 impl FileKeys {
-    /// The cluster and the node.
+    /// The cluster and the node that the file belongs to.
     pub(super) const fn owner(&self) -> ([u8; 32], u16) {
         (self.cluster, self.node)
     }
@@ -193,7 +193,7 @@ impl FileKeys {
         Ok(Self { slots: seal.derive(Purpose::Slots)?, mac: seal.derive(Purpose::SlotFileMac)?, cluster, node })
     }
 
-    /// One side of the header, a page.
+    /// Encodes one side of the header as a page.
     ///
     /// # Errors
     /// [`SealError::Bug`] only.
@@ -219,8 +219,7 @@ impl FileKeys {
         if fields.version != FORMAT_VERSION {
             return Ok(HeaderSide::OtherFormat(fields.version));
         }
-        // The identity first: with another node's file its seal key is another one too, and that is not the
-        // news.
+        // Check the owner first: another node's file has another seal key too, but the owner is the useful error.
         if fields.cluster != self.cluster || fields.node != self.node {
             return Ok(HeaderSide::Foreign { node: fields.node, cluster: fields.cluster });
         }
@@ -236,7 +235,7 @@ impl FileKeys {
         })
     }
 
-    /// One side of the sequence record, a page.
+    /// Encodes one side of the sequence record as a page.
     ///
     /// # Errors
     /// [`SealError::Bug`] only.
@@ -259,7 +258,7 @@ impl FileKeys {
         Ok(self.authentic(page, length)?.then_some(sequence))
     }
 
-    /// One side of a slot, [`SLOT_LEN`] bytes, under a fresh nonce.
+    /// Encrypts one side of a slot to [`SLOT_LEN`] bytes, under a fresh nonce.
     ///
     /// # Errors
     /// [`SealError::RandomUnavailable`]; [`SealError::Bug`].
@@ -272,7 +271,7 @@ impl FileKeys {
     ) -> Result<Vec<u8>, SealError> {
         let mut nonce = [0; NONCE_LEN];
         random(rng, &mut nonce)?;
-        // With its whole capacity from the start: a growing buffer leaves copies behind.
+        // Allocated at full size: a growing buffer leaves copies behind.
         let mut body = Zeroizing::new(Vec::with_capacity(PLAIN_LEN));
         match &slot.content {
             Content::Free => {
@@ -336,7 +335,8 @@ impl FileKeys {
         .concat()
     }
 
-    /// Tells a wrong seal key from damage. Says nothing about the key: it is a PRF output.
+    /// The check value that distinguishes a wrong seal key from damage. It reveals nothing about the key: it is a PRF
+    /// output.
     fn key_check(&self) -> Result<[u8; KEY_CHECK_LEN], SealError> {
         let output = self.start_mac(KEY_CHECK_LABEL)?.finalize().into_bytes();
         let check = output.first_chunk::<KEY_CHECK_LEN>();
@@ -358,8 +358,8 @@ impl FileKeys {
         Ok(self.page_mac(fields)?.verify_slice(mac).is_ok())
     }
 
-    /// The MAC of a page, begun. The fields start with their own magic, so a header never passes for a
-    /// sequence record.
+    /// The MAC over a page's fields and the file's owner, not yet finalised. The fields start with their own magic, so
+    /// a header never passes for a sequence record.
     fn page_mac(&self, fields: &[u8]) -> Result<Hmac<Sha256>, SealError> {
         let mut mac = self.start_mac(fields)?;
         mac.update(&self.cluster);
@@ -375,7 +375,7 @@ impl FileKeys {
     }
 }
 
-/// The fields of a header as they stand, nothing checked but magic and side.
+/// The unauthenticated fields of a header. Only its magic and side have been checked.
 struct HeaderFields {
     version: u16,
     cluster: [u8; 32],
@@ -419,7 +419,7 @@ fn take_sequence(side: Side, page: &[u8]) -> Option<(Sequence, usize)> {
     Some((Sequence { value, generation }, page.len().checked_sub(rest.len())?))
 }
 
-/// Takes the first `N` bytes off.
+/// Removes and returns the first `N` bytes of a slice.
 fn take<'a, const N: usize>(bytes: &mut &'a [u8]) -> Option<&'a [u8; N]> {
     let (head, tail) = bytes.split_first_chunk::<N>()?;
     *bytes = tail;

@@ -1,7 +1,7 @@
 //! Compares the slot file on disk with memory, and writes what differs again.
 //!
-//! Only the thread that writes the slots may call this, between two batches. An erasure thus always wins: it is either in
-//! memory already, or written afterwards.
+//! Only the thread that writes the slots may call this, between two batches. An erasure thus always wins: it is either
+//! in memory already, or written afterwards.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -20,14 +20,15 @@ use crate::host::evict;
 use crate::seal::error::SealError;
 use crate::seal::files::{PRIVATE_MODE, io_error, sync_parent};
 
-/// What cannot be read counts as damaged.
+/// Reads part of the file, or returns zeros after an I/O error, so that an unreadable part counts as damaged.
 fn read_or_zeros(file: &File, offset: u64, length: usize) -> Vec<u8> {
     read_padded(file, offset, length).unwrap_or_else(|_| vec![0; length])
 }
 
 impl SlotFile {
-    /// Checks one part of the file: first its headers and sequence records, then each segment, and last its name. Returns how many
-    /// copies were damaged, or `None` after the last part. Damaged slots are on disk with the next [`super::Changes`].
+    /// Checks one part of the file: first its headers and sequence records, then each segment, and last its name.
+    /// Returns how many copies were damaged, or `None` after the last part. Damaged slots are rewritten with the next
+    /// [`super::Changes`].
     pub(in crate::seal) fn scrub(slots: &Mutex<Self>, part: u32) -> Result<Option<usize>, SealError> {
         let Some(segment) = part.checked_sub(1) else { return lock(slots).scrub_head().map(Some) };
         let file = {

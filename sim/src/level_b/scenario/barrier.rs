@@ -1,5 +1,5 @@
-//! A right that was withdrawn is gone, also where nobody heard of it: keys are revoked while a minority is cut off that holds
-//! enough shares to sign and reaches nobody but the client that asks it, again and again.
+//! A right that was withdrawn is gone, also where nobody heard of it: keys are revoked while a minority is cut off that
+//! holds enough shares to sign and reaches nobody but the client that asks it, again and again.
 //!
 //! Whatever is asked for after the revocation was answered must come to nothing; what was asked for before may be signed. The
 //! clocks of the nodes differ as much as the barrier allows for. Where the minority's run at half speed, which it does not

@@ -1,5 +1,5 @@
-//! A leader and voters that lie, over the real codec: see [`byzantine`](crate::level_b::byzantine). Nothing that they say counts where it
-//! must not, and whatever they do the others go on.
+//! A leader and voters that lie, over the real codec: see [`byzantine`](crate::level_b::byzantine). Nothing that they
+//! say counts where it must not, and whatever they do the others go on.
 
 mod throne;
 

@@ -1,5 +1,6 @@
 //! Fewer than a threshold of nodes tell every lie about evaluations, as holders and as coordinators. Each result that a client
-//! accepts is right, no honest holder is blamed, and an honest coordinator succeeds once the Byzantine nodes are excluded.
+//! accepts is right, no honest holder is blamed, and an honest coordinator succeeds once the Byzantine nodes are
+//! excluded.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -31,7 +31,7 @@ const INSTALLING: &[u8] = b"t";
 const CHUNK: &[u8] = b"c";
 const SIGNATURES: &[u8] = b"h";
 
-/// Rows that are read at a time.
+/// The number of rows that are read at a time.
 const ROWS: usize = 128;
 /// The pause between two chunks that are written or sent. It leaves the disk and the cores to signing most of the time.
 pub(super) const CHUNK_PAUSE: Duration = Duration::from_millis(10);
@@ -54,8 +54,9 @@ pub(super) fn is_due(tables: &impl Tables, index: u64, distance: u64) -> Result<
 
 /// The number of genesis intervals between two snapshots: a power of two.
 ///
-/// A snapshot copies the whole state, so its cost for each entry stays flat only if the interval grows with the state. It
-/// grows no faster, because a node that installs a snapshot must apply all later entries. Both arguments count intervals.
+/// A snapshot copies the whole state, so its cost for each entry stays flat only if the interval grows with the state.
+/// It grows no faster, because a node that installs a snapshot must apply all later entries. Both arguments count
+/// intervals.
 fn spacing(history: u64, weight: u64) -> u64 {
     (history / 16).min(MAX_SPACING).max(weight).checked_ilog2().map_or(1, |doubled| 1 << doubled)
 }

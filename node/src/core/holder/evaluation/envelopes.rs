@@ -1,10 +1,12 @@
 //! This node's part in envelopes, as holder and as coordinator (`docs/spec/envelopes.md`).
 //!
-//! An *envelope* is a batch of one client's evaluation requests. Each is authorised by itself, but a holder answers all with one
-//! proof ("The proof"), encrypted under one key. The client's *offer* has its public keys for that ("Reply keys").
+//! An *envelope* is a batch of one client's evaluation requests. Each is authorised by itself, but a holder answers all
+//! with one proof ("The proof"), encrypted under one key. The client's *offer* has its public keys for that ("Reply
+//! keys").
 //!
-//! So that one request does not hold up the others in its envelope, the coordinator defers each that would have to wait. The client
-//! sends it again in an envelope of its own, where it is treated like any single request ("Requests that would wait").
+//! So that one request does not hold up the others in its envelope, the coordinator defers each that would have to
+//! wait. The client sends it again in an envelope of its own, where it is treated like any single request ("Requests
+//! that would wait").
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -33,15 +35,15 @@ use crate::core::types::{Environment, Platform};
 
 /// A request that a threshold of holders has served.
 pub struct Served {
-    /// Indexes of their replies.
+    /// The indexes of the serving holders' replies in [`Collected::replies`].
     pub replies: Vec<u16>,
-    /// The certificate core of their shares.
+    /// The certificate core of the shares that contributed.
     pub core: Arc<CertificateCore>,
 }
 
 /// The results of an envelope's requests, in their order.
 pub struct Collected {
-    /// None for a request that is deferred.
+    /// The result of each request; `None` for a request that is deferred.
     pub results: Vec<Option<Result<Served, Refusal>>>,
     /// The holders' replies.
     pub replies: Vec<Reply>,
@@ -83,7 +85,8 @@ impl Pending {
 }
 
 impl<P: Platform> Evaluations<P> {
-    /// Answers a peer that coordinates. A request that does not verify fails the whole call, since no honest peer sends one.
+    /// Answers a peer that coordinates. A request that does not verify fails the whole call, since no honest peer sends
+    /// one.
     pub(crate) async fn answer_envelope(&self, coordinator: NodeId, call: HolderCall) -> Result<HolderAnswer, Refusal> {
         let _open = self.cx.counters.signing_open.enter();
         call.check(&self.cx.cluster)?;
@@ -132,12 +135,13 @@ impl<P: Platform> Evaluations<P> {
                 Err(refusal) => Collected { results: vec![Some(Err(refusal))], replies: Vec::new() },
             };
         }
-        // The same for all, so that keys with the same holders ask the same ones.
+        // All requests share these random bytes, so that keys with the same holders ask the same ones.
         let random = self.random();
         let attempts = jobs.iter().map(|job| self.immediate_attempt(job, random)).collect();
         let Collected { results, replies } = self.collect_all(offer, attempts).await;
         let results = results.into_iter().map(|result| match result? {
-            // What is not the caller's fault may be that of another request in the envelope.
+            // Defer a refusal that a retry may cure, or that is not the caller's fault: another request may have caused
+            // it.
             Err(refusal) if refusal.code.row().fault != Fault::Caller || backoff(&refusal, 0).is_some() => None,
             result => Some(result.map_err(|refusal| self.shared.final_refusal(refusal))),
         });
@@ -163,8 +167,9 @@ impl<P: Platform> Evaluations<P> {
 
     /// Collects the holders' answers to several requests, with one call to a holder for all that are due for it.
     ///
-    /// It returns when every request is settled. Once the hedge delay has passed, after which spare holders are asked too, one is
-    /// enough, so that it does not wait for the slow holders of other requests. Those requests are left without a result.
+    /// It returns when every request is settled. Once the hedge delay has passed, after which spare holders are asked
+    /// too, one settled request is enough, so that it does not wait for the slow holders of other requests. Those
+    /// requests are left without a result.
     async fn collect_all(&self, offer: &Arc<Offer>, attempts: Vec<Option<Attempt>>) -> Collected {
         let mut collected = Collected { results: attempts.iter().map(|_| None).collect(), replies: Vec::new() };
         let mut pending: BTreeMap<usize, Pending> =
@@ -200,7 +205,8 @@ impl<P: Platform> Evaluations<P> {
         }
     }
 
-    /// Sends one holder the requests that are due for it. Returns their indexes in the envelope, and its answer unless it is silent.
+    /// Sends one holder the requests that are due for it. Returns their indexes in the envelope, and its answer unless
+    /// it is silent.
     async fn ask_all(
         &self,
         node: NodeId,

@@ -18,7 +18,7 @@ use crate::store::{Batch, Column, Store as _};
 
 pub(super) struct Bans<P: Platform> {
     cx: Arc<NodeContext<P>>,
-    /// Each with the last entry applied when it was banned.
+    /// The banned nodes, each with the index of the last entry applied when it was banned.
     nodes: Mutex<BTreeMap<NodeId, u64>>,
 }
 

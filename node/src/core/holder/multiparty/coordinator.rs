@@ -40,11 +40,11 @@ const GRACE: Duration = Duration::from_millis(250);
 /// The result of a signing request.
 #[non_exhaustive]
 pub struct Signatures {
-    /// One per message.
+    /// One signature per message.
     pub signatures: Vec<Bytes>,
     /// The certificate core of the shares that signed.
     pub core: Arc<CertificateCore>,
-    /// The signers.
+    /// The holders that signed.
     pub holders: Vec<NodeId>,
     /// The number of signer sets tried.
     pub attempts: u32,
@@ -189,7 +189,7 @@ impl<P: Platform> MultipartyCoordinator<P> {
         )
     }
 
-    /// Once a threshold of holders has answered the probe, the rest get only the hedging delay.
+    /// Collects the answers to a probe. Once a threshold of holders has answered, the rest get only the hedging delay.
     async fn await_threshold(&self, probes: &mut (impl Stream<Item = Reply> + Unpin), selection: &mut Selection) {
         let mut hedge = pin!(P::sleep(self.shared.hedge_delay()).fuse());
         let mut is_late = false;
@@ -202,7 +202,7 @@ impl<P: Platform> MultipartyCoordinator<P> {
         }
     }
 
-    /// The first valid signatures that any of the signers returns.
+    /// Asks a set of signers to sign, and returns the first valid signatures that any of them sends.
     async fn sign(
         &self,
         job: &Job<'_>,
@@ -234,7 +234,7 @@ impl<P: Platform> MultipartyCoordinator<P> {
                     self.failures.remove(signers);
                     return Some(all);
                 }
-                // It blames another signer, whose own answer may say more.
+                // This signer blames another, whose own answer may say more.
                 Some(Answer::Refused(refusal)) if refusal.code == ErrorCode::PeerMisbehaved => {}
                 Some(Answer::Refused(refusal)) => {
                     selection.exclude(node, Some(refusal));
@@ -250,7 +250,7 @@ impl<P: Platform> MultipartyCoordinator<P> {
         None
     }
 
-    /// Gives a task to holders.
+    /// Sends a task to holders, and returns their replies as they arrive.
     fn ask<'a>(
         &'a self,
         job: &'a Job<'a>,

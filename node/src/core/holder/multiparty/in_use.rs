@@ -1,4 +1,5 @@
-//! The set-ups that running sessions use. One can fail a check, and so be burnt, after its pair has replaced or dropped it.
+//! The set-ups that running sessions use. One can fail a check, and so be burnt, after its pair has replaced or dropped
+//! it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! When the set-up between this node and one peer is built, renewed and given up. It does no I/O; times are boot times.
 //!
-//! Whoever stole a node's set-up and later compromises the peer learns the node's current shares from their sessions. So
-//! a set-up is *stale* once a new share is activated, and a peer cannot keep it alive by declining to renew it.
+//! Whoever stole a node's set-up and later compromises the peer learns the node's current shares from their sessions.
+//! So a set-up is *stale* once a new share is activated, and a peer cannot keep it alive by declining to renew it.
 
 /// A stale set-up is renewed at this age, which bounds the work when many keys are refreshed.
 const MIN_AGE_MS: u64 = 5 * 60_000;
@@ -11,7 +11,8 @@ const STALE_MS: u64 = 10 * 60_000;
 const OVERLAP_MS: u64 = 10_000;
 const RETRY_MS: u64 = 500;
 const RETRY_MAX_MS: u64 = 30_000;
-/// Each invitation costs a second of computing. So many are accepted at once, and then one per `RETRY_MAX_MS`.
+/// The number of a peer's invitations that are accepted in a burst; after that, one per `RETRY_MAX_MS`. Each costs a
+/// second of computing.
 const INVITATIONS: u64 = 8;
 
 struct Held<S> {
@@ -21,19 +22,19 @@ struct Held<S> {
 }
 
 struct Attempt {
-    /// When its result became stale.
+    /// When the attempt's result became stale, if a share was activated while it ran.
     stale_ms: Option<u64>,
 }
 
 pub(super) struct Pair<S> {
     current: Option<Held<S>>,
-    /// With the end of its overlap.
+    /// The replaced set-up, with the time at which it stops serving.
     previous: Option<(S, u64)>,
     attempt: Option<Attempt>,
     /// Attempts that have failed in a row. The peer may hold the result of one, so they go on until one succeeds.
     pub(super) failures: u32,
     retry_ms: u64,
-    /// When the peer will have all of its invitations again.
+    /// When the peer's budget of invitations will be full again.
     invited_ms: u64,
 }
 
@@ -53,7 +54,7 @@ impl<S> Pair<S> {
         self.current().into_iter().chain(self.previous.as_ref().map(|(setup, _)| setup))
     }
 
-    /// Notes that a share was activated.
+    /// Marks the current set-up and any running attempt as stale, because a share was activated.
     pub(super) fn outdate(&mut self, now_ms: u64) {
         let of_current = self.current.as_mut().map(|held| &mut held.stale_ms);
         for stale_ms in of_current.into_iter().chain(self.attempt.as_mut().map(|attempt| &mut attempt.stale_ms)) {
@@ -61,7 +62,7 @@ impl<S> Pair<S> {
         }
     }
 
-    /// Drops the set-ups whose time is over.
+    /// Drops the set-ups that have expired.
     pub(super) fn expire(&mut self, now_ms: u64) {
         self.previous.take_if(|(_, until_ms)| *until_ms <= now_ms);
         self.current.take_if(|held| held.stale_ms.is_some_and(|stale_ms| stale_ms + STALE_MS <= now_ms));

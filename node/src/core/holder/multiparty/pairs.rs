@@ -1,11 +1,13 @@
-//! Keeps a DKLs23 set-up with every node that shares an ECDSA key with this one (`docs/spec/ecdsa.md`, "Pairwise set-up").
+//! Keeps a DKLs23 set-up with every node that shares an ECDSA key with this one (`docs/spec/ecdsa.md`, "Pairwise
+//! set-up").
 //!
-//! A *set-up* is the base oblivious transfers (OTs) of two nodes, which every signature extends. Whether a consistency check of
-//! the OTs passes can depend on a secret bit of the set-up, and enough such bits reveal a share. So one failure *burns* the set-up,
-//! which is never used again, and bans the peer until an operator lifts that ("Checks", "Bans").
+//! A *set-up* is the base oblivious transfers (OTs) of two nodes, which every signature extends. Whether a consistency
+//! check of the OTs passes can depend on a secret bit of the set-up, and enough such bits reveal a share. So one
+//! failure *burns* the set-up, which is never used again, and bans the peer until an operator lifts that ("Checks",
+//! "Bans").
 //!
-//! Set-ups exist only in memory, so neither a restart nor a restored disk revives one. They become *stale* when the pair's shares
-//! change, and are then replaced.
+//! Set-ups exist only in memory, so neither a restart nor a restored disk revives one. They become *stale* when the
+//! pair's shares change, and are then replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -38,15 +40,16 @@ use crate::core::types::{Platform, Priority, REST};
 use crate::store::{Column, Store as _};
 
 const TICK: Duration = Duration::from_millis(500);
-/// Generous, because set-ups queue for threads of a low priority. An unreachable peer ends one sooner.
+/// The timeout of a set-up. It is generous, because set-ups queue for threads of a low priority. An unreachable peer
+/// ends one sooner.
 const SETUP_TIMEOUT: Duration = Duration::from_mins(10);
-/// An offer has 143 kB.
+/// The bytes that a peer may send in one set-up. An offer has 143 kB.
 const SETUP_QUOTA: usize = 256 << 10;
 /// How often the partners are derived anew from the shares, so that those of destroyed keys are dropped.
 const SCAN_INTERVAL_MS: u64 = 3_600_000;
 const SCAN_PAGE_ROWS: usize = 256;
-/// After this many failed set-ups in a row, the node's health lists the peer as unpaired. The pauses between them add up to
-/// about 15 seconds.
+/// After this many failed set-ups in a row, the node's health lists the peer as unpaired. The pauses between them add
+/// up to about 15 seconds.
 const FAILURES_UNTIL_REPORTED: u32 = 6;
 
 /// A peer, on the curve of one suite.
@@ -72,7 +75,7 @@ pub(super) struct PairSetups<P: Platform> {
     /// The state of the set-up with each partner: running, current or stale.
     pairs: Mutex<BTreeMap<Partner, Pair<Arc<PairSetup>>>>,
     in_use: Mutex<SetupsInUse<PairSetup>>,
-    /// Makes the background task look at once.
+    /// Wakes the background task.
     wake: Notify,
 }
 
@@ -85,7 +88,7 @@ impl<P: Platform> PairSetups<P> {
         Ok(Arc::new(Self { cx, members, peers, replica, sessions, bans, pairs, in_use: Mutex::default(), wake }))
     }
 
-    /// The background task. Without ECDSA keys it only waits.
+    /// Keeps the set-ups current until the node stops. Without ECDSA keys it only waits.
     pub(super) async fn run(self: Arc<Self>) {
         let mut next_scan_ms = 0;
         loop {
@@ -139,7 +142,7 @@ impl<P: Platform> PairSetups<P> {
         }
     }
 
-    /// A snapshot may have skipped any number of activations.
+    /// Marks all set-ups as stale after a snapshot, which may have skipped any number of activations.
     pub(super) fn on_snapshot(self: &Arc<Self>) {
         lock(&self.pairs).values_mut().for_each(|pair| pair.outdate(self.cx.boot_ms()));
         self.scan_shares_soon();
@@ -251,13 +254,14 @@ impl<P: Platform> PairSetups<P> {
     /// Runs one set-up with a peer, and records its result.
     async fn set_up(self: Arc<Self>, partner @ (suite, peer): Partner, curve: EcdsaCurve, role: Role) {
         let signers = Vec::from_iter(BTreeSet::from([self.cx.me, peer]));
-        // The same for both nodes, so that they meet if both begin at once.
+        // Both nodes derive the same id, so that they meet if both begin at once.
         let id = tagged_hash("symbolon/multiparty/pair/v1", &encode(&(self.cx.cluster, (suite, signers.clone()))));
         let timeout = SETUP_TIMEOUT;
         let quota = SETUP_QUOTA;
         let terms = Terms { id, signers, priority: Priority::Low, timeout, round_timeout: timeout, quota };
         let attempt = async {
-            // First, because the peer would take the messages of an attempt that ended halfway for those of the next one.
+            // Invite before sending anything, because the peer would take the messages of an attempt that ended halfway
+            // for those of the next one.
             if role == Role::Initiator {
                 self.invite(partner).await?;
             }

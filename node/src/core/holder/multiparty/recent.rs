@@ -16,7 +16,7 @@ use crate::core::types::Platform;
 pub(super) const FAILURE_MS: u64 = 600_000;
 const CAPACITY: usize = 256;
 
-/// Each set with the time, since boot, at which it is forgotten.
+/// Signer sets, each with the boot time at which it is forgotten.
 #[derive(Default)]
 pub(super) struct RecentSets(Mutex<BTreeMap<Signers, u64>>);
 
@@ -40,7 +40,7 @@ impl RecentSets {
     }
 }
 
-/// The sets whose last session on this node failed through another signer.
+/// The sets whose last session on this node failed because of another signer.
 pub(super) struct Failures<P: Platform> {
     cx: Arc<NodeContext<P>>,
     sets: RecentSets,

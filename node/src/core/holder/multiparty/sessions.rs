@@ -28,7 +28,7 @@ const DELIVERY: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(2);
 /// How often a waiting party checks that the others are reachable.
 pub(super) const WATCH: Duration = Duration::from_millis(250);
-/// What a message costs of its sender's quota beside its bytes.
+/// The fixed charge for each message against its sender's quota, in addition to its length.
 const OVERHEAD_BYTES: usize = 4_096;
 
 type Received = (NodeId, Bytes);
@@ -41,7 +41,7 @@ pub(super) fn no_release<'a>(_: Contribution) -> BoxFuture<'a, Result<Vec<u8>, R
     ready(Err(aborted("a set-up releases nothing"))).boxed()
 }
 
-/// The terms of one session.
+/// The parameters of one session.
 pub(super) struct Terms {
     pub(super) id: Digest,
     pub(super) signers: Signers,
@@ -65,7 +65,7 @@ pub(super) enum Resend {
 /// How a session ended.
 pub(super) struct Ended<T> {
     pub(super) result: Result<T, Refusal>,
-    /// Whether every party had joined it.
+    /// Whether every party had joined the session.
     pub(super) was_opened: bool,
 }
 
@@ -199,7 +199,8 @@ impl<'a, P: Platform> Link<'a, P> {
         }
     }
 
-    /// Listens while it sends, because a party that refuses the session says so, but never takes a message.
+    /// Sends one round's messages and receives the others' concurrently: a party that refuses the session sends an
+    /// abort, but never accepts a message.
     async fn exchange(&mut self, messages: Messages) -> Result<Messages, Refusal> {
         try_join(self.send(messages), self.receive_round()).await.map(|((), round)| round)
     }

@@ -31,13 +31,13 @@ use crate::core::holder::CATCH_UP;
 use crate::core::holder::signer::Signer;
 use crate::core::types::{Environment as _, Platform, Priority};
 
-/// Concurrent BIP-340 and hybrid sessions.
+/// The most BIP-340 and hybrid sessions that run at once.
 const FROST_SESSIONS: usize = 128;
 /// ECDSA signatures in progress for each core, each counted once for every other signer. That is a third of a second.
 const ECDSA_SLOTS_PER_CORE: usize = 32;
 /// RSA work in progress for each core, in partial signatures of RSA-2048. That is about a second.
 const RSA_SLOTS_PER_CORE: usize = 128;
-/// What a dead or slow signer costs a session.
+/// The timeout of one round, and so the delay that a dead or slow signer causes.
 const ROUND_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How many bytes one signer may send to another in a session.
 const QUOTA: usize = 512 << 10;
@@ -94,7 +94,8 @@ impl<P: Platform> MultipartySigner<P> {
         join(Arc::clone(&self.pairs).run(), Arc::clone(&self.cggmp24.paillier).search()).await;
     }
 
-    /// Its part of a maintenance round.
+    /// Runs in each maintenance round: erases unneeded Paillier material, and drops rotation advice for retired
+    /// versions.
     pub(crate) async fn maintain(&self) -> Result<(), Refusal> {
         if let Err(what) = self.cggmp24.paillier.erase_if_retired().await {
             self.cx.stop(format!("the Paillier keys cannot be erased: {what}"));
@@ -102,7 +103,7 @@ impl<P: Platform> MultipartySigner<P> {
         self.wear.forget_retired().or_stop(&self.cx)
     }
 
-    /// A version was activated with new shares.
+    /// Prepares for ECDSA after a version was activated with new shares.
     pub(crate) fn on_activated(&self, key: &KeyId, version: KeyVersion) -> Result<(), StoreFault> {
         let record = if key.suite().is_ecdsa() { self.cx.version_record(key, version)? } else { None };
         if let Some(core) = record.as_ref().and_then(|record| record.core())
@@ -114,7 +115,7 @@ impl<P: Platform> MultipartySigner<P> {
         Ok(())
     }
 
-    /// A snapshot was installed.
+    /// Renews the pairwise set-ups after a snapshot was installed.
     pub(crate) fn on_snapshot(&self) {
         self.pairs.on_snapshot();
     }
@@ -178,7 +179,8 @@ impl<P: Platform> MultipartySigner<P> {
         }
     }
 
-    /// This node's partial signatures. They are computed at low priority, so that other keys do not wait for them.
+    /// Computes and releases this node's RSA partial signatures. They are computed at low priority, so that other keys
+    /// do not wait for them.
     async fn sign_partially(
         &self,
         caller: &Caller,

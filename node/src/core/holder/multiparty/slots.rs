@@ -9,7 +9,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::core::lock;
 
-/// Another coordinator gets at most half, so that a faulty one cannot fill the node with sessions that never start.
+/// A limit on concurrent sessions. Another node's coordinator gets at most half, so that a faulty one cannot fill the
+/// node with sessions that never start.
 pub(super) struct Slots {
     me: NodeId,
     total: usize,
@@ -25,7 +26,7 @@ impl Slots {
         Self { me, total, all: Arc::new(Semaphore::new(total)), by_coordinator: Mutex::default() }
     }
 
-    /// Takes `count` slots, or all that the coordinator may have.
+    /// Takes `count` slots for a coordinator, or its whole allowance if that is smaller.
     pub(super) fn take(&self, coordinator: NodeId, count: usize) -> Result<Taken, Refusal> {
         let part = if coordinator == self.me { self.total } else { self.total.div_ceil(2) };
         let own =

@@ -22,7 +22,8 @@ use crate::store::{Batch, Column, Store as _};
 
 pub(super) struct Wear<P: Platform> {
     cx: Arc<NodeContext<P>>,
-    /// The versions that have signed beyond the advised count since this node started. The lock also serialises the counting.
+    /// The versions that have signed beyond the advised count since this node started. The lock also serialises the
+    /// counting.
     worn: Mutex<BTreeMap<(KeyId, KeyVersion), Name>>,
 }
 
@@ -51,7 +52,7 @@ impl<P: Platform> Wear<P> {
         self.cx.store.write(batch).or_stop(&self.cx)
     }
 
-    /// Forgets the versions that no longer sign.
+    /// Stops advising rotation for the versions that no longer sign.
     pub(super) fn forget_retired(&self) -> Result<(), StoreFault> {
         let worn = Vec::from_iter(lock(&self.worn).keys().copied());
         for (key, version) in worn {

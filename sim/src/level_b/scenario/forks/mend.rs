@@ -1,5 +1,5 @@
-//! One history again: the Byzantine node is stopped for good, whoever has the history that is not kept takes over the other one, and the
-//! Byzantine node is replaced.
+//! One history again: the Byzantine node is stopped for good, whoever has the history that is not kept takes over the
+//! other one, and the Byzantine node is replaced.
 
 use std::time::Duration;
 

@@ -22,7 +22,7 @@ enum Want<T> {
     Done(Result<T, Refusal>),
 }
 
-/// The worker's end. When the session ends, its calls fail and the worker returns.
+/// The worker thread's end of the channel to the runtime. When the session ends, its calls fail and the worker returns.
 struct Worker<T>(mpsc::UnboundedSender<Want<T>>);
 
 impl<T> Worker<T> {

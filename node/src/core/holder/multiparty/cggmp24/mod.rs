@@ -22,11 +22,11 @@ use crate::core::holder::shares::ShareStore;
 use crate::core::lock;
 use crate::core::types::{Environment as _, Platform, Priority};
 
-/// Concurrent set-ups.
+/// The most set-ups that run at once.
 const SETUPS: usize = 2;
 /// The timeout of a set-up, for each signer.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(150);
-/// How long a finished set-up is not run again, in milliseconds. Slower members are still at it.
+/// How long a finished set-up is not run again, in milliseconds. Slower signers may still be finishing it.
 const COOL_DOWN_MS: u64 = 60_000;
 
 pub(super) struct Cggmp24<P: Platform> {
@@ -34,7 +34,7 @@ pub(super) struct Cggmp24<P: Platform> {
     sessions: Arc<Sessions<P>>,
     failures: Arc<Failures<P>>,
     pub(super) paillier: Arc<PaillierStore<P>>,
-    /// One for each core.
+    /// The slots for signing sessions, one for each core.
     pub(super) signing_slots: Slots,
     setup_slots: Slots,
     setting_up: Mutex<Vec<Signers>>,
@@ -98,7 +98,7 @@ impl<P: Platform> Cggmp24<P> {
             });
             // An absent signer counts too: nothing else would make coordinators try another set.
             if let Ok(setup) = this.failures.note(&terms.signers, Ended { was_opened: true, ..ended.await }) {
-                // Keeping it after the primes were replaced would keep the old ones.
+                // A set-up contains its primes, so keeping it after they were replaced would keep the old primes.
                 let keep = |material: &mut Material| {
                     if material.generation() == generation {
                         material.add_setup(terms.signers.clone(), setup)

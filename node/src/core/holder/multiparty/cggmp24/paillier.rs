@@ -28,7 +28,8 @@ pub(in crate::core::holder::multiparty) struct PaillierStore<P: Platform> {
 }
 
 impl<P: Platform> PaillierStore<P> {
-    /// Material that does not open, as after a crash between its slot and its record, is made again.
+    /// Loads the stored material. If it cannot be unsealed, as after a crash between writing its slot and its record,
+    /// it is generated again.
     pub(super) fn open(cx: Arc<NodeContext<P>>, shares: Arc<ShareStore<P>>) -> Arc<Self> {
         let record = cx.store.get(Column::Private, &private::paillier()).ok().flatten();
         let material = record.and_then(|record| {
@@ -59,7 +60,8 @@ impl<P: Platform> PaillierStore<P> {
         matches!(Multiparty::in_force(KeySuite::EcdsaP256, &self.cx.tables()), Ok(Some(Multiparty::Dkls23(_))))
     }
 
-    /// Erases the material once the cluster has no use for it. The slot goes first, so the record marks unfinished work.
+    /// Erases the material once the cluster has no use for it. The slot goes first, so the record marks unfinished
+    /// work.
     pub(in crate::core::holder::multiparty) async fn erase_if_retired(&self) -> Result<(), String> {
         let _writing = self.writing.lock().await;
         let stored = self.cx.store.get(Column::Private, &private::paillier()).map_err(|fault| fault.to_string())?;
@@ -88,7 +90,8 @@ impl<P: Platform> PaillierStore<P> {
         self.cx.store.sync().await.map_err(|fault| fault.to_string())
     }
 
-    /// Searches for primes, one at a time, whenever this node gets or uses an ECDSA share and has none or only old ones.
+    /// Searches for primes, one at a time, whenever this node gets or uses an ECDSA share and has none or only old
+    /// ones.
     pub(in crate::core::holder::multiparty) async fn search(self: Arc<Self>) {
         loop {
             self.wake.notified().await;

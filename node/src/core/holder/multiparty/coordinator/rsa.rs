@@ -1,4 +1,5 @@
-//! One attempt at an RSA signature. The coordinator combines the partial signatures itself, and keeps them across attempts.
+//! One attempt at an RSA signature. The coordinator combines the partial signatures itself, and keeps them across
+//! attempts.
 
 use std::collections::BTreeSet;
 
@@ -51,7 +52,7 @@ impl<P: Platform> MultipartyCoordinator<P> {
                         return Ok(Some(combined));
                     }
                 }
-                // It has waited for another signer in vain.
+                // This signer timed out waiting for another, and is not excluded for that.
                 Some(Answer::Refused(refusal)) if has_session && refusal.code == ErrorCode::PeerMisbehaved => {}
                 Some(Answer::Refused(refusal)) => {
                     selection.exclude(node, Some(refusal));
@@ -69,7 +70,8 @@ impl<P: Platform> MultipartyCoordinator<P> {
         Ok(None)
     }
 
-    /// Each set is a job of its own, so that the search ends with the request and other requests get their turns.
+    /// Returns the first set of partial signatures that combines to a valid one. Each set is a job of its own, so that
+    /// the search ends with the request and other requests get their turns.
     async fn first_valid(&self, partials: &Partials, sets: Vec<Signers>) -> Result<Option<Combined>, Refusal> {
         for set in sets {
             let partials = partials.clone();
