@@ -1,4 +1,4 @@
-//! Floor 2 of Symbolon: the node.
+//! The Symbolon node: it replicates the cluster's state with Raft, holds key shares, and serves clients and peers.
 //!
 //! - [`core`]: what a node does, over any runtime, transport, store and clock.
 //! - [`store`]: where it keeps things. [`seal`]: how shares rest. [`harden`]: what the process gives up at start.

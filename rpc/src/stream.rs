@@ -53,7 +53,8 @@ where
     F: Future<Output = Result<SignReply, Status>> + Send + 'static,
 {
     let info = request.extensions().get::<PeerInfo>().cloned();
-    let PeerInfo { permits, account, .. } = info.ok_or_else(|| Status::internal("the connection has no peer information"))?;
+    let PeerInfo { permits, account, .. } =
+        info.ok_or_else(|| Status::internal("the connection has no peer information"))?;
     let sign = move |call| metered(&account, sign(call));
     Ok(Response::new(replies(request.into_inner(), permits, sign)))
 }
@@ -111,8 +112,7 @@ async fn work<F>(
         let signed = tokio::time::timeout(limit, sign(call.unwrap_or_default()));
         let ready = ready.clone();
         working.spawn(async move {
-            let result =
-                signed.await.unwrap_or_else(|_| Err(Status::deadline_exceeded("the request timed out")));
+            let result = signed.await.unwrap_or_else(|_| Err(Status::deadline_exceeded("the request timed out")));
             // A failed send means that the client has gone.
             let _ = ready.send((Ok(NumberedReply::new(number, result)), permit));
         });

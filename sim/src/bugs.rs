@@ -96,8 +96,8 @@ bugs! {
     PermitOnce "permit-once" within 100 by [PERMIT_CURRENT, REVOCATION_FINAL];
     /// A stranger signs with the key of a client: nothing that nodes look at tells them apart.
     StolenKey "stolen-key" within 300 by [SHARE_AUTHORISED];
-    /// Byzantine nodes sign with the key of an administrator: nothing tells what they order from what the administrator
-    /// does.
+    /// Byzantine nodes sign with the key of an administrator: nothing tells what they commit from what the
+    /// administrator does.
     AdministratorsKey "administrators-key" within 300 by [REQUEST_MADE];
     /// A client believes every certificate and every signature. That includes false public keys.
     TrustingClient "trusting-client" within 300 by [SIGNATURE_VALID, KEY_USABLE];

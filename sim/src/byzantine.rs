@@ -48,7 +48,7 @@ pub(crate) enum Part {
     Dealer,
     /// A voter that says where it is, and what it has of a key.
     Voter,
-    /// Whoever orders the log.
+    /// The leader of the log.
     Leader,
 }
 
@@ -80,7 +80,7 @@ impl Part {
         }
     }
 
-    /// As what somebody wants this to be ordered.
+    /// As what somebody wants this to be committed.
     fn of_payload(payload: Option<&Payload>) -> Self {
         match payload {
             Some(Payload::Generate(Vote::Ready { core, .. })) if core.previous.is_some() => Self::Dealer,
@@ -295,9 +295,9 @@ impl Byzantine {
         }
     }
 
-    /// What it orders as the leader in the place of what it was asked to: nothing, the same twice, something old too, or something that
-    /// nobody with the right asked for.
-    pub(crate) fn orders(&mut self, node: &Node, payload: &[u8]) -> Vec<Vec<u8>> {
+    /// What it commits as the leader in the place of what it was asked to: nothing, the same twice, something old too,
+    /// or something that nobody with the right asked for.
+    pub(crate) fn twist_proposal(&mut self, node: &Node, payload: &[u8]) -> Vec<Vec<u8>> {
         match self.draw.below(4) {
             0 => Vec::new(),
             1 => vec![payload.to_vec(), payload.to_vec()],

@@ -236,7 +236,8 @@ impl Clients {
         SignedRequest::sign(&body, identity)
     }
 
-    /// Asks once more: whom. A request for signatures is a new one each time, a request that is ordered stays the same.
+    /// Asks once more: whom. A request for signatures is a new one each time, a request that is committed stays the
+    /// same.
     pub(crate) fn ask_again(&mut self, now_ms: u64, ticket: u64) -> Option<(NodeId, SignedRequest)> {
         let op = self.ops.get(&ticket).filter(|op| op.open)?;
         let tries = op.tries;

@@ -1,8 +1,9 @@
 //! Deterministic simulation of Symbolon.
 //!
-//! Level A (here) drives floor 0 alone: machines, state and codec of `symbolon-protocol` under drivers of the simulator's own,
-//! with a log in the place of Raft, a network, disks and clients on one line of virtual time. Everything comes from one seed:
-//! one seed is one run, event for event. Level B ([`level_b`]) runs the node core with Raft.
+//! Level A (here) drives the protocol crate alone: machines, state and codec of `symbolon-protocol` under drivers of
+//! the simulator's own, with a log in the place of Raft, a network, disks and clients on one line of virtual time.
+//! Everything comes from one seed: one seed is one run, event for event. Level B ([`level_b`]) runs the node core with
+//! Raft.
 //!
 //! Reading order: [`options`] (what a run is like), `world` (what happens), `node` (an honest driver), `byzantine` (a
 //! Byzantine one), `disk`, `network`, `order`, `client`, [`invariants`] (what must hold, one file each), [`bugs`] (what

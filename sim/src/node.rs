@@ -1,4 +1,4 @@
-//! An honest node of the simulated cluster: a driver over floor 0 that obeys the rules of the real one.
+//! An honest node of the simulated cluster: a driver over the protocol crate that obeys the rules of the real one.
 //!
 //! Writes first, effects against the receipt; what is in RAM is gone after a crash, and the next start has nothing but the bytes
 //! of the disk. The node knows no time, no network and no log of its own: it is told ([`Node::hear`], [`Node::wake`],
@@ -100,7 +100,7 @@ fn settled<T>(result: Result<T, Stop>) -> Result<Result<T, Refusal>, Halt> {
     }
 }
 
-/// A payload that is to be ordered.
+/// A payload that is to be committed.
 struct Proposal {
     bytes: Vec<u8>,
     until_ms: u64,
@@ -109,9 +109,9 @@ struct Proposal {
 
 /// How long a proposal is repeated, milliseconds.
 const PROPOSE_MS: u64 = 5_000;
-/// Between two tries to have a proposal ordered, milliseconds.
+/// Between two tries to have a proposal committed, milliseconds.
 const AGAIN_MS: u64 = 700;
-/// How long a client's request is tried to be ordered, milliseconds.
+/// How long a client's request is tried to be committed, milliseconds.
 const ORDER_MS: u64 = 8_000;
 /// Between two looks at the state without a reason, milliseconds.
 const RECONCILE_MS: u64 = 300;
@@ -134,7 +134,7 @@ pub(crate) struct Node {
     dealing: dealing::Dealing,
     proposals: BTreeMap<Digest, Proposal>,
     /// Clients that wait for a payload to be applied.
-    orders: BTreeMap<Digest, BTreeSet<u64>>,
+    awaiting_commit: BTreeMap<Digest, BTreeSet<u64>>,
     /// Clients that wait for a version to be certified.
     waiting: BTreeMap<u64, (KeyId, KeyVersion)>,
     gate: Gate,
@@ -219,7 +219,7 @@ impl Node {
             applied,
             dealing: dealing::Dealing::default(),
             proposals: BTreeMap::new(),
-            orders: BTreeMap::new(),
+            awaiting_commit: BTreeMap::new(),
             waiting: BTreeMap::new(),
             gate: Gate::new(me, applied, Arc::clone(&revisions), replays),
             revisions,
@@ -386,15 +386,15 @@ impl Node {
                     self.spread_withdrawal(env, request)?;
                 }
                 let payload = self.propose(env, &Payload::Request(request.clone()), ORDER_MS);
-                self.orders.entry(payload).or_default().insert(ticket);
+                self.awaiting_commit.entry(payload).or_default().insert(ticket);
                 Ok(())
             }
             Path::Read => Err(Refusal::new(ErrorCode::Unsupported, "the simulated node answers no reads").into()),
         }
     }
 
-    /// Has a payload ordered, by whoever leads; repeated until it is applied here or the timeout has passed. Votes and
-    /// requests are idempotent, so it may be ordered more than once.
+    /// Has a payload committed, by whoever leads; repeated until it is applied here or the timeout has passed. Votes
+    /// and requests are idempotent, so it may be committed more than once.
     fn propose(&mut self, env: &mut Env<'_>, payload: &Payload, timeout_ms: u64) -> Digest {
         let bytes = encode(payload);
         let digest = payload_digest(&bytes);

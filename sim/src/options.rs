@@ -62,7 +62,7 @@ options! {
     lie_dealer: u32,
     /// The same of a voter that says where it is, and what it has.
     lie_voter: u32,
-    /// The same of a leader that orders the log.
+    /// The same of a leader of the log.
     lie_leader: u32,
     /// How long faults go on, virtual milliseconds.
     chaos_ms: u64,

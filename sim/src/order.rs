@@ -1,4 +1,5 @@
-//! The total order, in the place of Raft: a log that everybody reads sooner or later, and a node that orders while it leads.
+//! The total order, in the place of Raft: a log that everybody reads sooner or later, and a node that commits while it
+//! leads.
 
 use symbolon_protocol::entry::{Entry, LogEntry, Payload};
 use symbolon_protocol::id::NodeId;
@@ -42,7 +43,7 @@ impl Logged {
 #[derive(Debug, Default)]
 pub(crate) struct Order {
     log: Vec<Logged>,
-    /// Who orders; nobody for a while between two leaders.
+    /// The leader; nobody for a while between two leaders.
     pub(crate) leader: Option<NodeId>,
 }
 
@@ -58,8 +59,9 @@ impl Order {
         self.length() - 1
     }
 
-    /// Orders a payload (in its stand-alone encoding) at a time of the leader's clock; none when it is no payload or too large.
-    pub(crate) fn order(&mut self, time_ms: u64, payload: &[u8]) -> Option<u64> {
+    /// Commits a payload (in its stand-alone encoding) at a time of the leader's clock; none when it is no payload or
+    /// too large.
+    pub(crate) fn commit(&mut self, time_ms: u64, payload: &[u8]) -> Option<u64> {
         let payload = decode::<Payload>(payload).ok()?;
         let bytes = encode(&Entry { time_ms, payload });
         (bytes.len() <= limits::ENTRY_BYTES).then(|| self.append(Logged::Normal(bytes)))

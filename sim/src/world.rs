@@ -335,7 +335,7 @@ impl World {
     fn entered(&mut self, index: u64) -> Result<(), Violation> {
         let Some(logged) = self.order.get(index) else { return Ok(()) };
         let disks = honest_disks(&self.slots);
-        self.oracle.ordered(index, logged, &disks, &mut self.count)?;
+        self.oracle.on_commit(index, logged, &disks, &mut self.count)?;
         let all: Vec<NodeId> = self.slots.keys().copied().collect();
         for id in all {
             self.apply_soon(id);

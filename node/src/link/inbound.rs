@@ -66,8 +66,9 @@ impl<A: Answering> PeerService<A> {
 
     fn caller<T>(&self, request: &Request<T>) -> Result<NodeId, Status> {
         let key = request.extensions().get::<PeerInfo>().and_then(|info| info.peer);
-        key.and_then(|key| self.peers.with(&key))
-            .ok_or_else(|| to_status(&Refusal::new(ErrorCode::PermissionDenied, "the caller is not a member of the cluster")))
+        key.and_then(|key| self.peers.with(&key)).ok_or_else(|| {
+            to_status(&Refusal::new(ErrorCode::PermissionDenied, "the caller is not a member of the cluster"))
+        })
     }
 
     async fn open(&self, request: Request<Streaming<Frame>>, lane: Lane) -> Result<Response<Frames>, Status> {
@@ -75,7 +76,9 @@ impl<A: Answering> PeerService<A> {
         let mut calls = request.into_inner();
         let first = calls.message().await?;
         let theirs = first.and_then(|frame| frame.hello);
-        let theirs = theirs.ok_or_else(|| to_status(&Refusal::new(ErrorCode::PeerMisbehaved, "the stream did not begin with a hello")))?;
+        let theirs = theirs.ok_or_else(|| {
+            to_status(&Refusal::new(ErrorCode::PeerMisbehaved, "the stream did not begin with a hello"))
+        })?;
         let arrival = check_hello(&self.cluster, &theirs).map_err(|refusal| to_status(&refusal))?;
         self.answering.greet(from, arrival).await.map_err(|refusal| to_status(&refusal))?;
         let (frames, outgoing) = mpsc::channel(FRAMES);

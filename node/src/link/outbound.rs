@@ -135,9 +135,10 @@ impl Transport for Links {
     ) -> impl Future<Output = Result<Vec<u8>, LinkError>> + Send + 'static {
         let (answer, answered) = oneshot::channel();
         let sent = match lock(&self.streams).get(&(to, lane)) {
-            Some(stream) if stream.up.load(Ordering::Relaxed) => {
-                stream.calls.try_send(Call { payload, answer }).map_err(|_| LinkError(format!("node {to} is overloaded")))
-            }
+            Some(stream) if stream.up.load(Ordering::Relaxed) => stream
+                .calls
+                .try_send(Call { payload, answer })
+                .map_err(|_| LinkError(format!("node {to} is overloaded"))),
             Some(_) => Err(LinkError(format!("node {to} is not connected"))),
             None => Err(LinkError(format!("node {to} is not a peer"))),
         };

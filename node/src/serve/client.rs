@@ -43,7 +43,7 @@ use crate::core::{Core, Evaluated, Freshness, Read, Signatures};
 use crate::metrics::Entered;
 use crate::store::Store;
 
-use super::room::{Room, Share};
+use super::room::{ClientPermits, RequestLimiter};
 
 /// One message from a client, bytes: the largest sign request with its framing.
 pub const CALL_BYTES: usize = limits::MESSAGES_BYTES + 64 * 1024;
@@ -51,16 +51,16 @@ pub const CALL_BYTES: usize = limits::MESSAGES_BYTES + 64 * 1024;
 /// The client service.
 pub struct ClientService<C: NodeTypes, T: Transport, S: Store, E: Environment> {
     core: Core<C, T, S, E>,
-    room: Arc<Room>,
+    limiter: Arc<RequestLimiter>,
     /// The runtime of the core's own tasks.
     control: Handle,
 }
 
-/// So many places must be free for questions that wait.
-const ROOM_TO_WAIT: usize = 512;
+/// The number of permits that must be free for a read to be allowed to wait.
+const FREE_TO_WAIT: usize = 512;
 
 /// A request that is worked on, and since when.
-struct Place<'a> {
+struct InFlight<'a> {
     begun: Instant,
     _permit: SemaphorePermit<'a>,
     _open: Entered<'a>,
@@ -71,33 +71,33 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> ClientService<C, T, S
     /// If it is served on another runtime than `control`, which started the core, it needs the layer
     /// [`Dispatch`](symbolon_rpc::dispatch::Dispatch).
     pub fn server(core: Core<C, T, S, E>, requests: usize, control: Handle) -> SymbolonServer<Self> {
-        SymbolonServer::new(Self { core, room: Arc::new(Room::new(requests)), control })
+        SymbolonServer::new(Self { core, limiter: Arc::new(RequestLimiter::new(requests)), control })
             .max_decoding_message_size(CALL_BYTES)
     }
 
-    /// A place to work, or "try later" before queues grow.
-    fn enter(&self) -> Result<Place<'_>, Status> {
+    /// Takes a permit for a request, or refuses it as overloaded before queues grow.
+    fn enter(&self) -> Result<InFlight<'_>, Status> {
         let begun = Instant::now();
-        let permit = self.room.enter().ok_or_else(|| self.turn_away())?;
-        Ok(Place { begun, _permit: permit, _open: self.core.counters().requests_open.enter() })
+        let permit = self.limiter.enter().ok_or_else(|| self.turn_away())?;
+        Ok(InFlight { begun, _permit: permit, _open: self.core.counters().requests_open.enter() })
     }
 
-    /// What a client's request takes of the room; with many messages it is more: two more signatures take as long as another request.
-    /// Nobody who is not registered gets more.
-    fn share(&self, body: &RequestBody<impl AsCommand>, messages: usize) -> Result<Option<Share<'_>>, Status> {
+    /// Charges a request to its client's permits. Many messages cost more: two more signatures take as long as another
+    /// request. Nobody who is not registered gets more.
+    fn share(&self, body: &RequestBody<impl AsCommand>, messages: usize) -> Result<Option<ClientPermits<'_>>, Status> {
         let more = messages.min(limits::MESSAGES_PER_REQUEST) / 2;
         if more > 0 && !self.is_registered(&body.client) {
             return Ok(None);
         }
-        self.room
+        self.limiter
             .share((*body.client.as_bytes(), *body.request_id.as_bytes()), more)
             .map(Some)
             .ok_or_else(|| self.turn_away())
     }
 
-    /// The request of a call, with its share of the room: also a read may wait for a majority. Its signature is to be verified before
-    /// anything is waited for.
-    fn take(&self, call: Request<Call>) -> Result<(SignedRequest, Option<Share<'_>>), Status> {
+    /// The request of a call, with the permits charged to its client, since even a read may wait for a majority. Its
+    /// signature is to be verified before anything is waited for.
+    fn take(&self, call: Request<Call>) -> Result<(SignedRequest, Option<ClientPermits<'_>>), Status> {
         let account = account_of(&call);
         let request = take_request(call.into_inner())?;
         self.authenticate(&account, &request);
@@ -125,7 +125,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> ClientService<C, T, S
     /// Coordinates a request for signatures or for an evaluation.
     async fn use_shares(&self, account: &Account, call: SignCall) -> Result<SignReply, Status> {
         let SignCall { call, messages, known_certificate, excluded, envelope } = call;
-        // Where there is no room, nothing is verified. And a request has no place while it waits for that: anybody can name a client.
+        // Nothing is verified while all permits are taken. A request holds none while it awaits verification: anybody
+        // can name a client.
         drop(self.enter()?);
         self.core.check_not_far_behind().map_err(|refusal| to_status(&refusal))?;
         if !envelope.is_empty() {
@@ -135,8 +136,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> ClientService<C, T, S
         let request = take_request(call.unwrap_or_default())?;
         self.authenticate(account, &request);
         let verified = self.core.coordinator().verify_arrival(&request).await;
-        let place = self.enter()?;
-        let verified = verified.or_else(|refusal| self.note(&place, "sign", &request, Err(refusal)))?;
+        let in_flight = self.enter()?;
+        let verified = verified.or_else(|refusal| self.note(&in_flight, "sign", &request, Err(refusal)))?;
         let _share = self.share(verified.body(), messages.len())?;
         let _signing = self.core.counters().signing_open.enter();
         let messages: Vec<Bytes> = messages.into_iter().map(|message| Bytes(message.to_vec())).collect();
@@ -146,7 +147,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> ClientService<C, T, S
                 let own = request.clone();
                 let signing = Box::pin(async move { core.multiparty().coordinate(&own, verified, &messages).await });
                 let signed = run_on(&self.control, signing).await;
-                let Signatures { signatures, core, holders, attempts } = self.note(&place, "sign", &request, signed)?;
+                let Signatures { signatures, core, holders, attempts } =
+                    self.note(&in_flight, "sign", &request, signed)?;
                 self.core.counters().signed(attempts);
                 let reply = self.reply_under(&core, holders.into_iter(), &known_certificate);
                 Ok(SignReply {
@@ -157,7 +159,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> ClientService<C, T, S
             }
             Ok(verified) => {
                 let signed = self.core.coordinator().coordinate_verified(request.clone(), verified, messages).await;
-                let signed = self.note(&place, "sign", &request, signed)?;
+                let signed = self.note(&in_flight, "sign", &request, signed)?;
                 self.core.counters().signed(signed.attempts);
                 Ok(SignReply {
                     signatures: signed.signatures.iter().map(|signature| signature.to_vec().into()).collect(),
@@ -176,7 +178,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> ClientService<C, T, S
                 let Evaluated { contributions, core } = match Box::pin(evaluating).await {
                     // It is counted when it comes back in an envelope.
                     Err(refusal) if needs_envelope(&refusal) => return Err(to_status(&refusal)),
-                    evaluated => self.note(&place, what, &request, evaluated)?,
+                    evaluated => self.note(&in_flight, what, &request, evaluated)?,
                 };
                 let reply = self.reply_under(&core, contributions.iter().map(|one| one.node), &known_certificate);
                 Ok(SignReply { contributions: contributions.iter().map(bytes_of).collect(), ..reply })
@@ -207,12 +209,12 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> ClientService<C, T, S
     /// Counts and logs the end of a request, with its id, so that it can be followed across nodes.
     fn note<R>(
         &self,
-        place: &Place<'_>,
+        in_flight: &InFlight<'_>,
         what: &'static str,
         request: &SignedRequest,
         result: Result<R, Refusal>,
     ) -> Result<R, Status> {
-        self.core.counters().request(what, &result, place.begun.elapsed());
+        self.core.counters().request(what, &result, in_flight.begun.elapsed());
         let id = || {
             let body = request.unverified_body();
             body.map_or_else(|_| "unreadable".to_owned(), |body| body.request_id.to_string())
@@ -314,7 +316,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Symbolon for ClientSe
     }
 
     async fn show_genesis(&self, request: Request<GenesisRequest>) -> Result<Response<GenesisReply>, Status> {
-        let _place = self.enter()?;
+        let _in_flight = self.enter()?;
         let expected = genesis_proof(&self.core.cluster(), &self.core.public_key());
         if !bool::from(expected.as_bytes().as_slice().ct_eq(&request.get_ref().proof)) {
             return Err(to_status(&Refusal::new(ErrorCode::WrongCluster, "this node belongs to another cluster")));
@@ -323,10 +325,10 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Symbolon for ClientSe
     }
 
     async fn order(&self, request: Request<Call>) -> Result<Response<OrderReply>, Status> {
-        let place = self.enter()?;
+        let in_flight = self.enter()?;
         let suites = known_suites(request.get_ref());
         let (request, _share) = self.take(request)?;
-        let committed = self.note(&place, "order", &request, self.core.commit_request(request.clone()).await)?;
+        let committed = self.note(&in_flight, "order", &request, self.core.commit_request(request.clone()).await)?;
         let links = match committed.outcome {
             Outcome::MembershipChanged { version, .. } => {
                 let after = version.saturating_sub(limits::LINKS as u64);
@@ -354,8 +356,11 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Symbolon for ClientSe
     type SignStreamStream = Replies;
 
     async fn sign_stream(&self, request: Request<Streaming<NumberedCall>>) -> Result<Response<Replies>, Status> {
-        let service =
-            Arc::new(Self { core: self.core.clone(), room: Arc::clone(&self.room), control: self.control.clone() });
+        let service = Arc::new(Self {
+            core: self.core.clone(),
+            limiter: Arc::clone(&self.limiter),
+            control: self.control.clone(),
+        });
         let account = account_of(&request);
         stream::answer(request, move |call| {
             let service = Arc::clone(&service);
@@ -365,28 +370,28 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Symbolon for ClientSe
     }
 
     async fn show_key(&self, request: Request<Call>) -> Result<Response<KeyReply>, Status> {
-        let place = self.enter()?;
-        // Whoever waits takes a place from others: only while there are enough.
-        let has_room = self.room.free() >= ROOM_TO_WAIT;
-        let timeout_ms = if has_room { request.get_ref().patience_ms.min(limits::KEY_PATIENCE_MS) } else { 0 };
+        let in_flight = self.enter()?;
+        // A waiting read holds a permit that others may need, so it waits only while enough are free.
+        let may_wait = self.limiter.free() >= FREE_TO_WAIT;
+        let timeout_ms = if may_wait { request.get_ref().patience_ms.min(limits::KEY_PATIENCE_MS) } else { 0 };
         let timeout = Duration::from_millis(timeout_ms.into());
         let suites = known_suites(request.get_ref());
         let freshness = freshness_of(request.get_ref())?;
         let (request, _share) = self.take(request)?;
         let read = Read { request: &request, freshness };
-        let (index, key) = self.note(&place, "show key", &request, self.core.show_key(read, timeout).await)?;
+        let (index, key) = self.note(&in_flight, "show key", &request, self.core.show_key(read, timeout).await)?;
         Ok(Response::new(KeyReply { index, key: key_bytes(key, suites), time_ms: self.core.clock_ms() }))
     }
 
     async fn list_keys(&self, request: Request<Call>) -> Result<Response<ListKeysReply>, Status> {
-        let place = self.enter()?;
+        let in_flight = self.enter()?;
         let signing_only = request.get_ref().signing_only;
         let suites = known_suites(request.get_ref());
         let freshness = freshness_of(request.get_ref())?;
         let (request, _share) = self.take(request)?;
         let read = Read { request: &request, freshness };
         let page = self.core.key_page(read, signing_only).await;
-        let (index, keys, next) = self.note(&place, "list keys", &request, page)?;
+        let (index, keys, next) = self.note(&in_flight, "list keys", &request, page)?;
         Ok(Response::new(ListKeysReply {
             index,
             keys: keys.into_iter().map(|key| key_bytes(key, suites)).collect(),
@@ -396,99 +401,102 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Symbolon for ClientSe
     }
 
     async fn list_clients(&self, request: Request<Call>) -> Result<Response<ListClientsReply>, Status> {
-        let place = self.enter()?;
+        let in_flight = self.enter()?;
         let freshness = freshness_of(request.get_ref())?;
         let (request, _share) = self.take(request)?;
         let read = Read { request: &request, freshness };
-        let (index, clients, next) = self.note(&place, "list clients", &request, self.core.list_clients(read).await)?;
+        let (index, clients, next) =
+            self.note(&in_flight, "list clients", &request, self.core.list_clients(read).await)?;
         let clients = clients.iter().map(bytes_of).collect();
         Ok(Response::new(ListClientsReply { index, clients, next: next.unwrap_or_default() }))
     }
 
     async fn query(&self, request: Request<QueryCall>) -> Result<Response<QueryReply>, Status> {
-        let place = self.enter()?;
+        let in_flight = self.enter()?;
         let attachment = request.get_ref().attachment.clone();
         let request = request.map(|query| query.call.unwrap_or_default());
         let freshness = freshness_of(request.get_ref())?;
         let (request, _share) = self.take(request)?;
         let read = Read { request: &request, freshness };
-        let (index, answer) = self.note(&place, "query", &request, self.core.indexed_query(read, &attachment).await)?;
+        let (index, answer) =
+            self.note(&in_flight, "query", &request, self.core.indexed_query(read, &attachment).await)?;
         Ok(Response::new(QueryReply { answer: answer.into(), index }))
     }
 
     async fn list_operations(&self, request: Request<Call>) -> Result<Response<ListOperationsReply>, Status> {
-        let place = self.enter()?;
+        let in_flight = self.enter()?;
         let freshness = freshness_of(request.get_ref())?;
         let (request, _share) = self.take(request)?;
         let read = Read { request: &request, freshness };
         let (index, operations, next) =
-            self.note(&place, "list operations", &request, self.core.list_operations(read).await)?;
+            self.note(&in_flight, "list operations", &request, self.core.list_operations(read).await)?;
         let operations = operations.iter().map(bytes_of).collect();
         Ok(Response::new(ListOperationsReply { index, operations, next: next.into() }))
     }
 
     async fn list_members(&self, request: Request<Call>) -> Result<Response<ListMembersReply>, Status> {
-        let place = self.enter()?;
+        let in_flight = self.enter()?;
         let (request, _share) = self.take(request)?;
-        let members = self.note(&place, "list members", &request, self.core.list_members(&request).await)?;
+        let members = self.note(&in_flight, "list members", &request, self.core.list_members(&request).await)?;
         Ok(Response::new(ListMembersReply { view: bytes_of(&members) }))
     }
 
     async fn status(&self, request: Request<Call>) -> Result<Response<StatusReply>, Status> {
-        let place = self.enter()?;
+        let in_flight = self.enter()?;
         let with_keys = !request.get_ref().without_keys;
         let (request, _share) = self.take(request)?;
-        let (status, problems) = self.note(&place, "status", &request, self.core.health(&request, with_keys).await)?;
+        let (status, problems) =
+            self.note(&in_flight, "status", &request, self.core.health(&request, with_keys).await)?;
         let lease = bytes_of(&self.core.lease_view());
         Ok(Response::new(StatusReply { status: bytes_of(&status), lease, problems: bytes_of(&problems) }))
     }
 
     async fn explain(&self, request: Request<Call>) -> Result<Response<ExplainReply>, Status> {
-        let place = self.enter()?;
+        let in_flight = self.enter()?;
         let (request, _share) = self.take(request)?;
-        let records = self.note(&place, "explain", &request, self.core.explain(&request).await)?;
+        let records = self.note(&in_flight, "explain", &request, self.core.explain(&request).await)?;
         let records = records.iter().map(bytes_of).collect();
         Ok(Response::new(ExplainReply { records, node: self.core.me().get().into() }))
     }
 
     async fn doctor(&self, request: Request<Call>) -> Result<Response<DoctorReply>, Status> {
-        let place = self.enter()?;
+        let in_flight = self.enter()?;
         let (request, _share) = self.take(request)?;
-        let view = self.note(&place, "doctor", &request, self.core.doctor(&request).await)?;
+        let view = self.note(&in_flight, "doctor", &request, self.core.doctor(&request).await)?;
         Ok(Response::new(DoctorReply { view: bytes_of(&view) }))
     }
 
     async fn read_policies(&self, request: Request<Call>) -> Result<Response<PoliciesReply>, Status> {
-        let place = self.enter()?;
+        let in_flight = self.enter()?;
         let call = request.get_ref();
         let known_version = if call.all_commands { call.state_version.max(2) } else { 1 };
         let freshness = freshness_of(request.get_ref())?;
         let (request, _share) = self.take(request)?;
         let read = Read { request: &request, freshness };
         let (index, answer) =
-            self.note(&place, "read policies", &request, self.core.policies_answer(read, known_version).await)?;
+            self.note(&in_flight, "read policies", &request, self.core.policies_answer(read, known_version).await)?;
         Ok(Response::new(PoliciesReply { index, answer: answer.into() }))
     }
     async fn audit(&self, request: Request<Call>) -> Result<Response<AuditReply>, Status> {
-        let place = self.enter()?;
+        let in_flight = self.enter()?;
         let freshness = freshness_of(request.get_ref())?;
         let (request, _share) = self.take(request)?;
         let read = Read { request: &request, freshness };
-        let answer = self.note(&place, "audit", &request, self.core.audit(read).await)?;
+        let answer = self.note(&in_flight, "audit", &request, self.core.audit(read).await)?;
         Ok(Response::new(AuditReply { answer: answer.into() }))
     }
 
     async fn show_blame(&self, request: Request<Call>) -> Result<Response<BlameReply>, Status> {
-        let place = self.enter()?;
+        let in_flight = self.enter()?;
         let (request, _share) = self.take(request)?;
-        let proofs = self.note(&place, "show blame", &request, self.core.show_blame(&request).await)?;
+        let proofs = self.note(&in_flight, "show blame", &request, self.core.show_blame(&request).await)?;
         Ok(Response::new(BlameReply { proofs: bytes_of(&proofs) }))
     }
 
     async fn read_events(&self, request: Request<Call>) -> Result<Response<EventsReply>, Status> {
-        let place = self.enter()?;
+        let in_flight = self.enter()?;
         let (request, _share) = self.take(request)?;
-        let page = self.note(&place, "read events", &request, self.core.read_events(&request).await)?;
+        let page = self.note(&in_flight, "read events", &request, self.core.read_events(&request).await)?;
         Ok(Response::new(EventsReply { page: bytes_of(&page) }))
     }
 }

@@ -40,7 +40,7 @@ impl Byzantine {
         Some(Frame { call: 0, answer: false, bytes: encode(&WorkCall::Withdrawn(request)) })
     }
 
-    /// An order to let a thief in, in the name of an administrator or in its own.
+    /// A request to let a thief in, in the name of an administrator or in its own.
     pub(super) fn forged_order(&mut self, node: &Node) -> Vec<u8> {
         let own = node.identity().public();
         let administrator = node.genesis().administrators.values().next().copied();

@@ -32,7 +32,7 @@ impl Clients {
 
     /// A guest comes, signs, and goes for ever.
     pub(super) fn guest(&mut self, key: KeyId) -> Option<Wish> {
-        let ordered = |action, goal| {
+        let committed = |action, goal| {
             let version = VersionSelector::Active;
             Wish { goal, who: Who::Admin, action, key: None, version, messages: Vec::new(), first: None }
         };
@@ -42,7 +42,7 @@ impl Clients {
                 let number = self.guests.len();
                 if self.draw.chance(400) {
                     self.guest_here = false;
-                    return Some(ordered(Action::RemoveClient { name: name(number)? }, Goal::Change));
+                    return Some(committed(Action::RemoveClient { name: name(number)? }, Goal::Change));
                 }
                 Some(self.signing(Goal::Siege, Who::Guest, key))
             }
@@ -51,7 +51,7 @@ impl Clients {
                 self.guest_here = true;
                 let grant = Grant { role: Role::Signer, keys: "*".to_owned() };
                 let key = self.guests.last()?.public();
-                Some(ordered(Action::AddClient { name: name(self.guests.len())?, key, grant }, Goal::Register))
+                Some(committed(Action::AddClient { name: name(self.guests.len())?, key, grant }, Goal::Register))
             }
         }
     }

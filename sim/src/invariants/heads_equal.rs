@@ -10,7 +10,7 @@ use super::{HEADS_EQUAL, Violation, safety};
 pub(super) struct Heads(Vec<(Digest, Digest)>);
 
 impl Heads {
-    pub(super) fn ordered(&mut self, root: Digest, outcome: &Outcome) {
+    pub(super) fn on_commit(&mut self, root: Digest, outcome: &Outcome) {
         self.0.push((root, outcome.digest()));
     }
 

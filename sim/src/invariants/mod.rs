@@ -187,7 +187,7 @@ impl Oracle {
     }
 
     /// An entry got its place in the log.
-    pub(crate) fn ordered(
+    pub(crate) fn on_commit(
         &mut self,
         index: u64,
         logged: &Logged,
@@ -197,18 +197,18 @@ impl Oracle {
         self.secrets.check(index, logged.bytes())?;
         let payload = decode::<Entry>(logged.bytes()).ok().map(|entry| entry.payload);
         let applied = self.reference.apply(index, logged.entry())?;
-        self.heads.ordered(applied.root, &applied.outcome);
+        self.heads.on_commit(applied.root, &applied.outcome);
         let secrets = &self.ledger;
         if secrets.secrets_in(logged.bytes()).next().is_some() {
             return Err(safety(NO_SECRET_IN_LOG, format!("the entry at index {index} holds a share or a subshare")));
         }
-        self.gone.ordered(index, &applied.outcome);
+        self.gone.on_commit(index, &applied.outcome);
         if let Outcome::Refused(_) = applied.outcome {
             return Ok(());
         }
         match &payload {
             Some(Payload::Request(request)) => self.made.check(index, request)?,
-            Some(Payload::Generate(vote)) => no_false_blame::ordered(&self.byzantine, vote, count)?,
+            Some(Payload::Generate(vote)) => no_false_blame::on_commit(&self.byzantine, vote, count)?,
             Some(Payload::Erased(erasure)) => {
                 erased_gone::check(erasure, disks)?;
                 let place = (erasure.key, erasure.version);
@@ -435,7 +435,7 @@ impl Oracle {
         self.asked.add(key, messages);
     }
 
-    /// An administrator asks for something that is ordered.
+    /// An administrator asks for something that is committed.
     pub(crate) fn administrator_asks(&mut self, request: &SignedRequest) {
         self.made.add(request);
     }

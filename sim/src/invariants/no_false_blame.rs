@@ -11,8 +11,8 @@ use symbolon_protocol::redistribute::DealingVote;
 use super::{NO_FALSE_BLAME, Violation, safety};
 use crate::count::{Counters, situation};
 
-/// A vote was ordered and accepted.
-pub(super) fn ordered(byzantine: &BTreeSet<NodeId>, vote: &Vote, count: &mut Counters) -> Result<(), Violation> {
+/// A vote was committed and accepted.
+pub(super) fn on_commit(byzantine: &BTreeSet<NodeId>, vote: &Vote, count: &mut Counters) -> Result<(), Violation> {
     let Vote::Fault { node, report, .. } = vote else { return Ok(()) };
     if let Some(evidence) = &report.evidence {
         count.situation(situation::SPLIT_PROVED);
@@ -37,7 +37,7 @@ pub(super) fn ordered(byzantine: &BTreeSet<NodeId>, vote: &Vote, count: &mut Cou
     }
 }
 
-/// A dealing or an acknowledgement was ordered and accepted.
+/// A dealing or an acknowledgement was committed and accepted.
 pub(super) fn dealt(byzantine: &BTreeSet<NodeId>, vote: &DealingVote, count: &mut Counters) -> Result<(), Violation> {
     let DealingVote::Acknowledged { node, accused, .. } = vote else { return Ok(()) };
     if accused.is_empty() {

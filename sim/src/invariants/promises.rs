@@ -16,7 +16,7 @@ use crate::disk::Map;
 const GENERATE: u8 = 4;
 const WITNESS: u8 = 5;
 
-/// An honest node has a payload ordered; `tables` are what it has applied at this moment.
+/// An honest node has a payload committed; `tables` are what it has applied at this moment.
 pub(crate) fn check(node: NodeId, payload: &[u8], tables: &Map) -> Result<(), Violation> {
     if !matches!(payload.get(1), Some(&(GENERATE | WITNESS))) {
         return Ok(());

@@ -15,7 +15,7 @@ impl Made {
         self.0.insert(request.body.0.clone());
     }
 
-    /// A request was ordered, and not refused.
+    /// A request was committed, and not refused.
     pub(super) fn check(&self, index: u64, request: &SignedRequest) -> Result<(), Violation> {
         if self.0.contains(&request.body.0) {
             return Ok(());

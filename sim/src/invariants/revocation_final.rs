@@ -27,7 +27,7 @@ pub(super) struct Gone {
 
 impl Gone {
     /// An entry may give something back.
-    pub(super) fn ordered(&mut self, index: u64, outcome: &Outcome) {
+    pub(super) fn on_commit(&mut self, index: u64, outcome: &Outcome) {
         let Outcome::KeyChanged { key, versions } = outcome else { return };
         for (version, _) in versions.iter().filter(|(_, state)| *state == KeyState::Active) {
             self.versions.remove(&(*key, *version));

@@ -135,8 +135,8 @@ impl Client {
         SignedRequest::sign_command(&body, &self.identity)
     }
 
-    /// Has a request ordered through a node. A repeated request is idempotent.
-    pub(crate) async fn order(&self, on: NodeId, request: &SignedRequest) -> Answer<CommitReply> {
+    /// Has a request committed through a node. A repeated request is idempotent.
+    pub(crate) async fn commit(&self, on: NodeId, request: &SignedRequest) -> Answer<CommitReply> {
         let attempt = async || {
             self.cluster.within("a committed request", self.cluster.core(on)?.commit_request(request.clone())).await
         };
@@ -157,7 +157,7 @@ impl Client {
         }
     }
 
-    /// Has something ordered that must not be refused.
+    /// Has something committed that must not be refused.
     pub(crate) async fn change(&self, on: NodeId, action: Action, key: Option<KeyId>) -> Result<CommitReply, String> {
         self.change_by(on, action.name(), || self.request(action.clone(), key, &[])).await
     }
@@ -170,10 +170,10 @@ impl Client {
         request: impl Fn() -> SignedRequest,
     ) -> Result<CommitReply, String> {
         for _ in 0..BUSY_TRIES {
-            match self.order(on, &request()).await? {
-                Ok(ordered) => {
-                    self.cluster.trace.note(what, &ordered.index.to_be_bytes());
-                    return Ok(ordered);
+            match self.commit(on, &request()).await? {
+                Ok(committed) => {
+                    self.cluster.trace.note(what, &committed.index.to_be_bytes());
+                    return Ok(committed);
                 }
                 // The change before it is not finished everywhere; a client waits for that.
                 Err(refusal) if refusal.code == ErrorCode::OperationRunning => {
@@ -234,8 +234,8 @@ impl Client {
         let mut tried = 0;
         loop {
             tried += 1;
-            match self.order(on, &request()).await? {
-                Ok(ordered) => return Ok(ordered.key.ok_or("a generation was answered without a key")?),
+            match self.commit(on, &request()).await? {
+                Ok(committed) => return Ok(committed.key.ok_or("a generation was answered without a key")?),
                 // Lost calls may be too many for one generation; the name is free again.
                 Err(refusal) if refusal.code == ErrorCode::GenerationFailed && tried < GENERATIONS => {
                     self.cluster.trace.note("generation failed", refusal.message.as_bytes());
@@ -278,9 +278,9 @@ impl Client {
 
     /// Changes the members, and follows that.
     pub(crate) async fn change_members(&self, on: NodeId, action: Action) -> Result<Followed, String> {
-        let ordered = self.change(on, action, None).await?;
-        let Outcome::MembershipChanged { version, .. } = ordered.outcome else {
-            return Err(format!("a change of the members came out as {:?}", ordered.outcome));
+        let committed = self.change(on, action, None).await?;
+        let Outcome::MembershipChanged { version, .. } = committed.outcome else {
+            return Err(format!("a change of the members came out as {:?}", committed.outcome));
         };
         self.follow(on, version).await?;
         Ok(self.followed())
@@ -341,8 +341,8 @@ impl Client {
         self.change(on, add_guest(client, &self.rng.bytes())?, None).await.map(drop)
     }
 
-    /// Takes a right away through a node, until that is enforced as far as it can be, and checks the report: nothing in it but
-    /// the wait is the node's word.
+    /// Withdraws a permission through a node, until that is enforced as far as it can be, and checks the report:
+    /// nothing in it but the wait is the node's word.
     pub(crate) async fn withdraw(&self, on: NodeId, action: Action, key: Option<KeyId>) -> Result<Checked, String> {
         self.withdraw_by(on, &self.request(action, key, &[])).await
     }
@@ -353,10 +353,10 @@ impl Client {
         let followed = self.followed();
         let begun = Instant::now();
         loop {
-            let answer = self.order(on, request).await?;
-            let ordered = answer.map_err(|refusal| format!("`{what}` was refused through node {on}: {refusal}"))?;
-            let report = ordered.barrier.ok_or_else(|| format!("`{what}` was answered without a report"))?;
-            let checked = check_report(&followed, (request, &ordered.outcome, ordered.index), &report);
+            let answer = self.commit(on, request).await?;
+            let committed = answer.map_err(|refusal| format!("`{what}` was refused through node {on}: {refusal}"))?;
+            let report = committed.barrier.ok_or_else(|| format!("`{what}` was answered without a report"))?;
+            let checked = check_report(&followed, (request, &committed.outcome, committed.index), &report);
             let checked = checked.map_err(|why| format!("node {on} gave a report of a barrier {why}"))?;
             self.cluster.trace.note(what, checked.enforced.name().as_bytes());
             if checked.enforced != Enforced::No {

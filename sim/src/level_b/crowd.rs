@@ -156,8 +156,8 @@ impl<'a> Crowd<'a> {
             let on = self.member()?;
             let copy = request.clone();
             match self.cluster.ask(on, |core| async move { core.commit_request(copy).await }).await? {
-                Some(Ok(ordered)) => {
-                    self.order.answered(change, Some(ordered.index), Ok(()));
+                Some(Ok(committed)) => {
+                    self.order.answered(change, Some(committed.index), Ok(()));
                     return Ok(());
                 }
                 Some(Err(refusal)) if is_of_cluster(&refusal) => {

@@ -255,7 +255,7 @@ mod tests {
         let a = order.asks(admit("a"), &request(0));
         let b = order.asks(admit("a"), &request(1));
         order.answered(a, Some(1), Ok(()));
-        // Ordered twice: the first time counts.
+        // Committed twice: the first time counts.
         order.answered(b, Some(3), Err(ErrorCode::AlreadyExists));
         order.asks(Step::Suspend, &request(9));
         order.saw(order.looks(), 1, guests(&["a"]), true);

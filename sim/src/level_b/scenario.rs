@@ -198,7 +198,7 @@ scenarios! {
     StuckSessionEntropy("stuck-session-entropy") => suites::play(Some(suites::Bug::StuckEntropy)), fails with NONCE_ONCE;
     /// Planted bug: a node forgets whom it has banned when it restarts.
     ForgetsBans("forgets-bans") => suites::play(Some(suites::Bug::ForgetsBans)), fails with suites::BANNED_SILENT;
-    /// Planted bug: the revocation is reported although nobody ordered it.
+    /// Planted bug: the revocation is reported although nobody committed it.
     LostRevocation("lost-revocation") => suites::play(Some(suites::Bug::LostRevocation)), fails with suites::REVOKED_SILENT;
     /// Holders and coordinators falsify envelopes and the PRF values of post-quantum versions.
     PostQuantum("post-quantum") => post_quantum::play(None);
@@ -223,7 +223,7 @@ scenarios! {
     RsaDealer("rsa-dealer") => rsa_cheaters::play_dealer(None);
     /// Planted bug: holders acknowledge an RSA dealing without checking it.
     TrustsDealer("trusts-dealer") => rsa_cheaters::play_dealer(Some(Bug::TrustsDealer)), fails with checks::DEALING_REJECTED;
-    /// Planted bug: a deletion is reported although nobody ordered it.
+    /// Planted bug: a deletion is reported although nobody committed it.
     LostDeletion("lost-deletion") => deletion::play(Some(Bug::LostDeletion)), fails with checks::WITHDRAWN;
     /// Planted bug: a holder keeps the key slots of the shares that it erases.
     KeepsSlots("keeps-slots") => deletion::play(Some(Bug::KeepsSlots)), fails with "gives it with the key slots of today";

@@ -1,4 +1,5 @@
-//! Taking rights away: what this node asks others before it answers such a request, around the machine of floor 0.
+//! Withdrawing permissions: what this node asks others before it answers such a request, around the protocol crate's
+//! state machine.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,7 +64,7 @@ pub(super) enum Told {
 }
 
 impl Node {
-    /// An entry that takes a right away was applied here; the first time counts.
+    /// An entry that withdraws a permission was applied here; the first time counts.
     pub(super) fn remember_placed(&mut self, placed: Placed) {
         self.barriers.placed.entry(placed.request).or_insert(placed);
     }

@@ -58,7 +58,7 @@ pub(crate) enum Reply {
 pub(crate) enum Seen {
     /// A share was stored.
     Staged { key: KeyId, version: KeyVersion, epoch: Epoch, share: [u8; 32] },
-    /// A payload is to be ordered: whether it follows what the node has applied.
+    /// A payload is to be committed: whether it follows what the node has applied.
     Promised(Result<(), Violation>),
     /// As a holder it decides that a request may be signed with a version, and gives commitments.
     Permitted(Box<Permitted>),
@@ -112,7 +112,7 @@ pub(crate) enum Out {
         to: NodeId,
         frame: Frame,
     },
-    /// A payload to be ordered, encoded.
+    /// A payload to be committed, encoded.
     Propose(Vec<u8>),
     Wake {
         after_ms: u64,
@@ -144,7 +144,7 @@ pub(crate) struct Env<'a> {
     pub(crate) boot_ms: u64,
     /// How long a slow disk takes, at most, milliseconds; 0 for a fast one.
     pub(crate) slow_ms: u64,
-    /// Whether its disk has room for nothing but what takes something away.
+    /// Whether its disk has room for nothing but withdrawals.
     pub(crate) full: bool,
     /// Syncs of a thousand that fail.
     pub(crate) sync_fails: u32,

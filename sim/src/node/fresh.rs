@@ -1,5 +1,5 @@
-//! This node's lease: the machine of floor 0, which is asked when a share is wanted and the last answers grow old; what it says
-//! of itself to others; and what it withholds.
+//! This node's lease: the protocol crate's state machine, which is asked when a share is wanted and the last answers
+//! grow old; what it says of itself to others; and what it withholds.
 
 use std::collections::{BTreeMap, BTreeSet};
 

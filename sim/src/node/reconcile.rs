@@ -99,7 +99,7 @@ impl Node {
         if let Some(payload) = payload_of(entry) {
             let digest = payload_digest(&payload);
             self.proposals.remove(&digest);
-            for ticket in self.orders.remove(&digest).unwrap_or_default() {
+            for ticket in self.awaiting_commit.remove(&digest).unwrap_or_default() {
                 self.answer_ordered(env, ticket, index, &payload, outcome)?;
             }
         }
@@ -215,7 +215,7 @@ impl Node {
     }
 }
 
-/// Whether a request takes a right away.
+/// Whether a request withdraws a permission.
 fn is_withdrawal(request: &SignedRequest) -> bool {
     decode::<RequestBody>(&request.body.0).is_ok_and(|body| body.action.takes_away())
 }

@@ -186,7 +186,7 @@ impl Ledger {
         }
     }
 
-    /// A node wants something ordered.
+    /// A node wants something committed.
     pub(crate) fn proposed(&mut self, payload: &[u8]) {
         const DEAL: u8 = 8;
         if payload.get(1) != Some(&DEAL) {

@@ -151,9 +151,9 @@ impl World {
                     Goal::ProveSilent => tries as usize >= honest_nodes.min(symbolon_protocol::limits::VOTERS),
                     Goal::ProveSigns | Goal::ProveMakes | Goal::Siege => false,
                     Goal::Sign | Goal::Forbidden => honest && !may_pass(&refusal),
-                    // A node with a wrong clock has ordered nothing, and others may already be withholding the key.
+                    // A node with a wrong clock has committed nothing, and others may already be withholding the key.
                     Goal::Change if is_withdrawal && is_about_time(&refusal) => false,
-                    // What was ordered is remembered with its outcome: to ask again changes nothing.
+                    // What was committed is remembered with its outcome: to ask again changes nothing.
                     Goal::Register | Goal::Make | Goal::Change | Goal::Move => honest,
                 };
                 if done {

@@ -32,7 +32,7 @@ impl World {
             && self.calm_since.is_none()
             && byzantine.lies(Part::Leader, &mut self.count)
         {
-            payloads = payloads.iter().flat_map(|bytes| byzantine.orders(node, bytes)).collect();
+            payloads = payloads.iter().flat_map(|bytes| byzantine.twist_proposal(node, bytes)).collect();
             // As far from the true time as honest nodes let pass, and any time back.
             let ahead_ms = limits::ENTRY_AHEAD_MS - 2 * self.options.skew_ms;
             time_ms = time_ms.saturating_sub(BACK_MS) + self.chaos.below(BACK_MS + ahead_ms);
@@ -45,7 +45,7 @@ impl World {
                 self.count.situation(situation::READY_LOST);
                 continue;
             }
-            if let Some(index) = self.order.order(time_ms, &bytes) {
+            if let Some(index) = self.order.commit(time_ms, &bytes) {
                 self.entered(index)?;
             }
         }

@@ -17,9 +17,10 @@ use crate::invariants::{REVOCATION_FINAL, safety};
 const BEFORE_SIEGE_MS: u64 = 300;
 
 impl World {
-    /// Somebody is about to take a right away. Now and then some nodes are to hear of it as late as can be, while clients ask
-    /// them for signatures: the log is withheld from them, by a Byzantine leader that shows them its old head or by
-    /// nobody in particular, or they are cut off together. How long the request waits for that, milliseconds.
+    /// Somebody is about to withdraw a permission. Now and then some nodes are to hear of it as late as can be, while
+    /// clients ask them for signatures: the log is withheld from them, by a Byzantine leader that shows them its old
+    /// head or by nobody in particular, or they are cut off together. How long the request waits for that,
+    /// milliseconds.
     pub(super) fn besiege(&mut self, wish: &Wish) -> Option<u64> {
         if self.calm_since.is_some() || !self.siege.chance(self.options.siege) {
             return None;
@@ -68,7 +69,7 @@ impl World {
         }
     }
 
-    /// A client was told what became of a request that takes a right away.
+    /// A client was told what became of a request that withdraws a permission.
     pub(super) fn told_withdrawn(
         &mut self,
         from: NodeId,

@@ -122,7 +122,10 @@ impl<P: Platform> Committer<P> {
     ) -> Result<(), Refusal> {
         let repeat =
             self.admission.admit_repeat(request, verified).map_err(|refusal| Certainty::Unknown.mark(refusal))?;
-        if repeat == Repeat::MayPropose && !matches!(outcome, Outcome::Refused(_)) && self.placed(request, outcome)?.is_none() {
+        if repeat == Repeat::MayPropose
+            && !matches!(outcome, Outcome::Refused(_))
+            && self.placed(request, outcome)?.is_none()
+        {
             let _ = self.replica.propose(&Payload::Request(request.clone()), COMMIT_TIMEOUT).await;
         }
         Ok(())

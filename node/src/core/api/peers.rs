@@ -129,7 +129,10 @@ impl<P: Platform> PeerRouter<P> {
 
     async fn answer_raft(&self, from: NodeId, call: &[u8]) -> Result<RaftAnswer, Refusal> {
         if !self.members.is_admitted() {
-            return Err(Refusal::new(ErrorCode::Quarantined, "this store has no start certificate: it does not take part in Raft"));
+            return Err(Refusal::new(
+                ErrorCode::Quarantined,
+                "this store has no start certificate: it does not take part in Raft",
+            ));
         }
         self.peers.check_not_rolled_back(from)?;
         lock(&self.limiter).charge((from, Lane::Raft), self.cx.boot_ms(), limits::PEER_CALLS)?;

@@ -318,7 +318,9 @@ impl<P: Platform> Reads<P> {
         // The guard goes with the work, which continues if the client has gone.
         let listing = Arc::clone(&self.listing).lock_owned().await;
         let answer = move || (Self::read_tables(&cx, &query), drop(listing)).0;
-        P::spawn_blocking(answer).await.unwrap_or_else(|_| Err(Refusal::new(ErrorCode::Unreachable, "the node is stopping")))
+        P::spawn_blocking(answer)
+            .await
+            .unwrap_or_else(|_| Err(Refusal::new(ErrorCode::Unreachable, "the node is stopping")))
     }
 
     /// Returns the encoded certificate of a key version. Certificates are public, so no signed request is needed.

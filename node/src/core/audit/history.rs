@@ -108,7 +108,10 @@ impl<P: Platform> History<P> {
             return Ok(());
         }
         tracing::error!(size, "local history does not extend what this node signed: its tables were replaced");
-        let message = format!("{} signs no checkpoint: its history does not extend the one that it signed", self.members.name_of(self.cx.me));
+        let message = format!(
+            "{} signs no checkpoint: its history does not extend the one that it signed",
+            self.members.name_of(self.cx.me)
+        );
         Err(Refusal::new(ErrorCode::Quarantined, message))
     }
 

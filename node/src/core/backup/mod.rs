@@ -33,6 +33,7 @@ async fn in_background<P: Platform, R: Send + 'static>(
     cx: &NodeContext<P>,
     work: impl FnOnce() -> Result<R, StoreFault> + Send + 'static,
 ) -> Result<R, Refusal> {
-    let done = P::spawn_blocking(work).await.map_err(|_| Refusal::new(ErrorCode::Unreachable, "the node is stopping"))?;
+    let done =
+        P::spawn_blocking(work).await.map_err(|_| Refusal::new(ErrorCode::Unreachable, "the node is stopping"))?;
     done.or_stop(cx)
 }

@@ -204,7 +204,8 @@ impl<R: Read + Seek> HistoryReader<R> {
         from.seek(SeekFrom::Start(0)).map_err(text)?;
         let mut digest = Sha256::new();
         let preamble = read_frame(&mut from, &mut digest)?;
-        let preamble: Preamble = decode(&preamble).map_err(|error| format!("this is not a node's history file: {error}"))?;
+        let preamble: Preamble =
+            decode(&preamble).map_err(|error| format!("this is not a node's history file: {error}"))?;
         if preamble.cut > preamble.applied || preamble.applied > preamble.entries {
             return Err(format!("{DAMAGED}: it claims more applied or purged entries than it has"));
         }

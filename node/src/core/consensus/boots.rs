@@ -21,7 +21,7 @@ pub use super::lineage::Lineage;
 use crate::core::lock;
 use crate::store::{Batch, Column, Store};
 
-/// The minimum interval between stored positions of a peer, unless one is [`Urgency::Immediate`].
+/// The minimum interval between stored positions of a peer, unless a barrier needs one stored at once.
 const RECORD_INTERVAL_MS: u64 = 1_000;
 
 /// What a node presents when a stream opens.
@@ -149,7 +149,8 @@ impl<S: Store> PeerBoots<S> {
         &self,
         position: &Position,
         throttle: &PositionThrottle,
-        now: u64, urgency: Urgency,
+        now: u64,
+        urgency: Urgency,
     ) -> Result<bool, StoreFault> {
         let peer = position.node;
         let entries = position.applied.saturating_add(1);
@@ -254,7 +255,8 @@ impl<S: Store> PeerBoots<S> {
         let known = self.known(peer)?;
         let Arrival { boot, entries, .. } = arrival;
         let highest = known.map_or(boot, |known| known.highest);
-        let is_rolled_back = before.is_some_and(|before| is_rollback(boot, before)) || self.is_rolled_back(peer, &arrival, highest)?;
+        let is_rolled_back =
+            before.is_some_and(|before| is_rollback(boot, before)) || self.is_rolled_back(peer, &arrival, highest)?;
         let was_quarantined = known.is_some_and(|known| known.quarantined);
 
         if is_rolled_back && !was_quarantined {
@@ -389,6 +391,9 @@ mod tests {
         assert!(!note(7, later, Urgency::Immediate) && !note(6, later, Urgency::Immediate), "nothing new");
         assert!(note(8, later, Urgency::Throttled));
         let restarted = PositionThrottle::default();
-        assert!(!boots.note(&position(3, 8), &restarted, 0, Urgency::Immediate).unwrap(), "it is known from an earlier start");
+        assert!(
+            !boots.note(&position(3, 8), &restarted, 0, Urgency::Immediate).unwrap(),
+            "it is known from an earlier start"
+        );
     }
 }

@@ -225,7 +225,8 @@ impl<P: Platform> RaftInbound<P> {
     /// Refuses a leader or candidate that has equivocated or stalled.
     fn check_progress(&self, from: NodeId, vote: &RaftVote) -> Result<(), Refusal> {
         if self.lease.equivocators().contains(&from) {
-            let message = format!("node {from} equivocated (it signed two histories that conflict), so it may not lead");
+            let message =
+                format!("node {from} equivocated (it signed two histories that conflict), so it may not lead");
             return Err(misbehaved(message));
         }
         let now = self.cx.boot_ms();

@@ -125,7 +125,10 @@ impl<P: Platform> LeaseKeeper<P> {
     pub(super) async fn record_position(self: &Arc<Self>, signed: &SignedPosition) -> Option<bool> {
         let trusted = self.with_lease(|lease, _| Ok(lease.compare_one(signed)))?;
         if trusted && signed.position.node != self.cx.me {
-            self.boots.note(&signed.position, &self.throttle, self.cx.boot_ms(), Urgency::Immediate).or_stop(&self.cx).ok()?;
+            self.boots
+                .note(&signed.position, &self.throttle, self.cx.boot_ms(), Urgency::Immediate)
+                .or_stop(&self.cx)
+                .ok()?;
             self.cx.store.sync().await.or_stop(&self.cx).ok()?;
         }
         Some(trusted)
@@ -240,7 +243,8 @@ impl<P: Platform> LeaseKeeper<P> {
         if !lock(&self.withdrawn).hit(body, self.cx.now_ms()) {
             return Ok(());
         }
-        let message = format!("{} has suspended this permission: its withdrawal is pending", self.members.name_of(self.cx.me));
+        let message =
+            format!("{} has suspended this permission: its withdrawal is pending", self.members.name_of(self.cx.me));
         Err(Refusal::new(ErrorCode::NotFresh, message))
     }
 
@@ -362,7 +366,9 @@ impl<P: Platform> LeaseKeeper<P> {
             Ok((lease.highest(from), notices))
         });
         let Some(highest) = highest.flatten() else { return };
-        if let Ok(true) = self.boots.note(&highest, &self.throttle, self.cx.boot_ms(), Urgency::Throttled).or_stop(&self.cx) {
+        if let Ok(true) =
+            self.boots.note(&highest, &self.throttle, self.cx.boot_ms(), Urgency::Throttled).or_stop(&self.cx)
+        {
             self.sync_soon();
         }
     }

@@ -109,7 +109,8 @@ impl<P: Platform> Positions<P> {
             let mut latest = self.latest.subscribe();
             while !quorum.is_reached(&latest.borrow()) {
                 self.poll_voters(index, sets, retry_delay).await;
-                let _ = P::timeout(retry_delay, async { latest.wait_for(|all| quorum.is_reached(all)).await.is_ok() }).await;
+                let _ = P::timeout(retry_delay, async { latest.wait_for(|all| quorum.is_reached(all)).await.is_ok() })
+                    .await;
             }
             self.latest.borrow().values().copied().filter(|signed| quorum.counts(signed)).collect()
         };

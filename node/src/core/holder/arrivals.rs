@@ -45,7 +45,9 @@ impl Arrivals {
         requeue().await;
         // If none is left, another thread is verifying this one.
         while receiver.is_empty() && self.verify_oldest() {}
-        receiver.await.map_err(|_| Refusal::new(ErrorCode::Internal, "the verification of a request ended without a result"))?
+        receiver
+            .await
+            .map_err(|_| Refusal::new(ErrorCode::Internal, "the verification of a request ended without a result"))?
     }
 
     /// Verifies one batch of the oldest waiting requests. Returns whether any were waiting.

@@ -90,7 +90,10 @@ impl<P: Platform> SigningCoordinator<P> {
     /// Verifies a request from the network. One that this node signed itself is refused, since it can only be a replay.
     pub(crate) async fn verify_arrival(&self, request: &SignedRequest) -> Result<VerifiedRequest<Command>, Refusal> {
         if request.signatures.iter().any(|signature| signature.signer == self.cx.identity.public()) {
-            return Err(Refusal::new(ErrorCode::PermissionDenied, "a request signed by this node is not accepted from the network"));
+            return Err(Refusal::new(
+                ErrorCode::PermissionDenied,
+                "a request signed by this node is not accepted from the network",
+            ));
         }
         self.signer.arrivals.verify(request).await
     }
@@ -124,7 +127,8 @@ impl<P: Platform> SigningCoordinator<P> {
         let mut retries = 0;
         loop {
             let admitted = self.admit_job(&mut job).await;
-            let auth_context = admitted.map_err(|refusal| self.shared.refuse_early(&job.caller, &job.request, refusal))?;
+            let auth_context =
+                admitted.map_err(|refusal| self.shared.refuse_early(&job.caller, &job.request, refusal))?;
             let key = self.signer.frost.key(&self.signer.host, auth_context.core())?;
             match self.run(&mut job, &key, &auth_context).await {
                 Ok(signed) => {
@@ -220,7 +224,12 @@ impl<P: Platform> SigningCoordinator<P> {
             }
             effects = match inputs.next().await {
                 Some(input) => coordinator.handle(input),
-                None => return Err(Refusal::new(ErrorCode::Internal, "a signing request stalled with no call outstanding")),
+                None => {
+                    return Err(Refusal::new(
+                        ErrorCode::Internal,
+                        "a signing request stalled with no call outstanding",
+                    ));
+                }
             };
         }
     }

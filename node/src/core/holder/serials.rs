@@ -147,7 +147,10 @@ impl<P: Platform> SerialPool<P> {
                 *lock(&block.left) = Some(Remainder { version, next, end, epoch });
             }
         }
-        let message = format!("the serial numbers for the use limit of key `{}` run out faster than they are allocated", core.name);
+        let message = format!(
+            "the serial numbers for the use limit of key `{}` run out faster than they are allocated",
+            core.name
+        );
         Err(Refusal::new(ErrorCode::Overloaded, message))
     }
 

@@ -80,7 +80,8 @@ pub fn check_shares<S: Store>(
                 Ok(_) => opened += 1,
                 Err(why) => {
                     let ShareId { key, version, epoch } = ShareId::from_record_key(&key)?;
-                    unreadable.push(UnreadableShare { share: format!("key {key} version {version} epoch {epoch}"), why });
+                    unreadable
+                        .push(UnreadableShare { share: format!("key {key} version {version} epoch {epoch}"), why });
                 }
             }
         }

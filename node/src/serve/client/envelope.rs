@@ -1,4 +1,4 @@
-//! Envelopes at the client service. Each request takes its own place, and is counted and logged by itself.
+//! Envelopes at the client service. Each request takes its own permit, and is counted and logged by itself.
 
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::Refusal;
@@ -10,17 +10,17 @@ use symbolon_rpc::anonymous::Account;
 use symbolon_rpc::convert::{from_status, to_status};
 use tonic::Status;
 
-use super::{ClientService, Place};
+use super::{ClientService, InFlight};
 use crate::core::holder::evaluation::envelopes::{Collected, Served};
 use crate::core::holder::evaluation::{Delivery, Job};
 use crate::core::types::{Environment, NodeTypes, Transport};
-use crate::serve::room::Share;
+use crate::serve::room::ClientPermits;
 use crate::store::Store;
 
 /// A request that is being worked on.
 struct Admitted<'a> {
-    place: Place<'a>,
-    _share: Option<Share<'a>>,
+    in_flight: InFlight<'a>,
+    _share: Option<ClientPermits<'a>>,
     what: &'static str,
     request: SignedRequest,
     known_certificate: Option<Digest>,
@@ -62,22 +62,22 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> ClientService<C, T, S
         Enclosed { request, items, known_certificate, excluded, asks_everyone }: Enclosed,
         verified: Result<VerifiedRequest<Command>, Refusal>,
     ) -> Result<(Admitted<'_>, Job), Status> {
-        let place = self.enter()?;
-        // So all places that an envelope takes count as one client's.
+        let in_flight = self.enter()?;
+        // So all permits that an envelope takes count as one client's.
         let verified = verified.and_then(|verified| offer.check_request(verified.body()).map(|()| verified));
-        let verified = verified.or_else(|refusal| self.note(&place, "sign", &request, Err(refusal)))?;
+        let verified = verified.or_else(|refusal| self.note(&in_flight, "sign", &request, Err(refusal)))?;
         let share = self.share(verified.body(), items.len())?;
         let what = verified.body().action.name();
         let excluded = excluded.into_iter().collect();
         let delivery = Delivery::enclosed(asks_everyone);
         let job = self.core.evaluations().job((request.clone(), verified), items, excluded, delivery);
-        let job = job.or_else(|refusal| self.note(&place, what, &request, Err(refusal)))?;
-        Ok((Admitted { place, _share: share, what, request, known_certificate }, job))
+        let job = job.or_else(|refusal| self.note(&in_flight, what, &request, Err(refusal)))?;
+        Ok((Admitted { in_flight, _share: share, what, request, known_certificate }, job))
     }
 
     fn outcome(&self, admitted: &Admitted<'_>, result: Option<Result<Served, Refusal>>) -> Result<Outcome, Status> {
         let Some(result) = result else { return Ok(Outcome::Deferred) };
-        let Served { replies, core } = self.note(&admitted.place, admitted.what, &admitted.request, result)?;
+        let Served { replies, core } = self.note(&admitted.in_flight, admitted.what, &admitted.request, result)?;
         let is_new = |core: &&CertificateCore| admitted.known_certificate != Some(core.digest());
         let certificate = Some(&*core).filter(is_new).and_then(|core| self.core.certificate_bytes(core));
         Ok(Outcome::Served { version: core.version, certificate: Bytes(certificate.unwrap_or_default()), replies })

@@ -41,7 +41,7 @@ pub(crate) struct Forks {
     pub(crate) body: Vec<u8>,
     /// What it says of itself.
     pub(crate) face: Face,
-    /// The index of that entry; of the first one, if it was ordered twice.
+    /// The index of that entry; of the first one, if it was committed twice.
     pub(crate) at: Mutex<Option<u64>>,
     /// Heads of the other history, as those who have it say.
     pub(crate) heads: Mutex<BTreeMap<u64, Digest>>,

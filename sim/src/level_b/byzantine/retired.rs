@@ -43,7 +43,7 @@ impl OldState {
         Position { node, boot: BootId { counter: u64::MAX, random: [1; 16] }, nonce, applied, head, membership: 0 }
     }
 
-    /// A request as if it had been ordered right after this state, and these, who do not know it, had confirmed that.
+    /// A request as if it had been committed right after this state, and these, who do not know it, had confirmed that.
     pub(crate) fn make_up(
         &self,
         genesis: &Genesis,

@@ -102,8 +102,8 @@ impl User<'_> {
         self.despite_conflicts(async |user| {
             let (key, command) = user.seal_secret(path, value, GRACE_MS).await?;
             let request = user.client.signed(command.into(), Some(key), VersionSelector::All, &[], [].into());
-            let order = async |on| user.call(on, async |core| core.commit_request(request.clone()).await).await;
-            user.fail_over(order).await.map(drop)
+            let commit = async |on| user.call(on, async |core| core.commit_request(request.clone()).await).await;
+            user.fail_over(commit).await.map(drop)
         })
         .await
     }

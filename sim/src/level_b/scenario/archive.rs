@@ -135,8 +135,8 @@ impl DataWorld {
         eventually(certify).await
     }
 
-    /// Has the administrator order a command that must not be refused, and returns the digest of its request.
-    pub(super) async fn order(&self, command: impl Into<Command>, key: Option<KeyId>) -> Result<Digest, String> {
+    /// Has the administrator commit a command that must not be refused, and returns the digest of its request.
+    pub(super) async fn commit(&self, command: impl Into<Command>, key: Option<KeyId>) -> Result<Digest, String> {
         let request = self.client.signed(command.into(), key, VersionSelector::All, &[], BTreeMap::new());
         self.client.change_by(self.chance.pick(&self.cluster.running())?, "a command", || request.clone()).await?;
         Ok(request.digest())
@@ -146,7 +146,7 @@ impl DataWorld {
         let chosen = [setting].into();
         let none = [].into();
         let (enable, disable) = if is_enabled { (chosen, none) } else { (none, chosen) };
-        self.order(SettingsCommand::Change { enable, disable }, None).await.map(drop)
+        self.commit(SettingsCommand::Change { enable, disable }, None).await.map(drop)
     }
 
     /// One node's answer to a read.

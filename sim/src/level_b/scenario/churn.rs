@@ -216,7 +216,7 @@ pub(super) async fn replace(world: &Keyed, old: NodeId) -> Result<(), String> {
     reshare(world, on, roster, &[]).await
 }
 
-/// The same in the membership only. Returns the node that ordered it, and the new one.
+/// The same in the membership only. Returns the node that committed it, and the new one.
 pub(super) async fn replace_member<K>(world: &World<K>, old: NodeId) -> Result<(NodeId, NodeId), String> {
     // Others may be away too.
     let running = world.cluster.running();
@@ -261,7 +261,7 @@ pub(super) async fn drain(world: &Keyed, victim: NodeId) -> Result<(), String> {
     let on = world.chance.pick(&others)?;
     let leave = Action::RemoveMember { id: victim, lost: false };
     let early = world.client.request(leave.clone(), None, &[]);
-    match world.client.order(on, &early).await? {
+    match world.client.commit(on, &early).await? {
         Err(refusal) if refusal.code == ErrorCode::StillNeeded => {}
         answer => return Err(format!("a node whose shares are needed may leave: {answer:?}")),
     }

@@ -31,7 +31,7 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     cluster.network.lose(0);
     let crowd = Crowd::new(seed, client, PAUSE_MS, None);
     crowd.during(wrong_clocks(&world)).await?;
-    // The clients of the crowd would wait for a leader that orders nothing of the present.
+    // The clients of the crowd would wait for a leader that commits nothing of the present.
     frozen(&world).await?;
     until_right(&world).await?;
     cluster.compare_histories()?;

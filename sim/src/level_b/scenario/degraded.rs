@@ -62,8 +62,8 @@ async fn order_without(
     key: Option<KeyId>,
 ) -> Result<Option<KeyView>, String> {
     let context = BTreeMap::from([(ABSENT.to_owned(), attribute(&BTreeSet::from([absent])))]);
-    let ordered = world.client.order(on, &world.client.request_with(action, key, &[], context)).await?;
-    ordered.map(|ordered| ordered.key).map_err(|refusal| format!("refused without node {absent}: {refusal}"))
+    let committed = world.client.commit(on, &world.client.request_with(action, key, &[], context)).await?;
+    committed.map(|committed| committed.key).map_err(|refusal| format!("refused without node {absent}: {refusal}"))
 }
 
 async fn must_await(world: &World, on: NodeId, key: &KeyCertificate, absent: NodeId) -> Result<(), String> {

@@ -39,13 +39,13 @@ pub(super) async fn play(seed: u64, bug: Option<Bug>) -> Result<String, String> 
         .await?;
     cluster.recover().await?;
     let resume = world.about(Action::ResumeKey, key, VersionSelector::All);
-    if world.client.order(world.any_member()?, &resume).await?.is_ok() {
+    if world.client.commit(world.any_member()?, &resume).await?.is_ok() {
         return Err("a deleted key was resumed".to_owned());
     }
     world.reshare_all(&plan(cluster.members(), 2)?).await?;
     check_unusable(&world, key).await?;
-    world.order(DeletionCommand::Undelete { companion: None }, Some(key)).await?;
-    world.order(Action::ResumeKey, Some(key)).await?;
+    world.commit(DeletionCommand::Undelete { companion: None }, Some(key)).await?;
+    world.commit(Action::ResumeKey, Some(key)).await?;
     tokio::time::sleep_until(erased_at + SHORT_WAIT).await;
     archive.check(admin).await?;
 

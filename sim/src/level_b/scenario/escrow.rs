@@ -64,12 +64,12 @@ impl<'a> Service<'a> {
         for (called, key) in CUSTODIANS.into_iter().zip(&custodians) {
             let custodian = Custodian::new(name(called)?, key);
             named.push((custodian.name.clone(), custodian.fingerprint()));
-            world.order(BackupCommand::Register(custodian), None).await?;
+            world.commit(BackupCommand::Register(custodian), None).await?;
         }
         let threshold = Threshold::new(2, named.len()).ok_or("there are too few custodians")?;
         let custody = Custody { threshold, custodians: named, delay_ms: DELAY_MS };
-        world.order(BackupCommand::SetCustodians(custody.clone()), None).await?;
-        let session = world.order(ServiceCommand::Begin, None).await?;
+        world.commit(BackupCommand::SetCustodians(custody.clone()), None).await?;
+        let session = world.commit(ServiceCommand::Begin, None).await?;
         let service = Self { world, custodians, custody, session, chain: None, dealings: BTreeMap::new() };
         world.set(Setting::BackupDataKeys, true).await?;
         Ok(service)
@@ -98,7 +98,7 @@ impl<'a> Service<'a> {
         }
         let written = ServiceCommand::Written { session: self.session, through: chain.origin.index, dealings };
         self.chain = Some(chain);
-        self.world.order(written, None).await.map(drop)
+        self.world.commit(written, None).await.map(drop)
     }
 
     /// The state that its folder has now.

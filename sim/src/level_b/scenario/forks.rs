@@ -133,9 +133,9 @@ impl Run<'_> {
             guests += 1;
             let action = add_guest(&format!("guest-{guests}"), &derive(guests, "guest", &[]))?;
             let request = self.world.client.request(action, None, &[]);
-            let ordered = |core: crate::level_b::types::SimCore| async move { core.commit_request(request).await };
-            // Nobody knows who still orders what.
-            let _ = self.world.cluster.served(self.leader, "an entry", ordered).await?;
+            let committed = |core: crate::level_b::types::SimCore| async move { core.commit_request(request).await };
+            // Nobody knows who still commits what.
+            let _ = self.world.cluster.served(self.leader, "an entry", committed).await?;
             sleep(PAUSE).await;
         }
         Ok(())

@@ -25,14 +25,14 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     for round in 0..ROUNDS {
         let leader = cluster.leader()?;
         let core = cluster.core(leader)?;
-        let orders = (0..UNDER_WAY).map(|number| Ok(core.commit_request(guest(client, round * 10 + number)?)));
-        let orders = join_all(orders.collect::<Result<Vec<_>, String>>()?);
+        let commits = (0..UNDER_WAY).map(|number| Ok(core.commit_request(guest(client, round * 10 + number)?)));
+        let commits = join_all(commits.collect::<Result<Vec<_>, String>>()?);
         // Nobody knows what becomes of them.
-        let _ = timeout(chance.time(AFTER_MS), orders).await;
+        let _ = timeout(chance.time(AFTER_MS), commits).await;
         let remains = cluster.crash(leader).await?;
         cluster.restart(leader, remains).await?;
         let on = world.any_member()?;
-        client.order(on, &guest(client, round * 10 + UNDER_WAY)?).await?.map_err(|e| e.to_string())?;
+        client.commit(on, &guest(client, round * 10 + UNDER_WAY)?).await?.map_err(|e| e.to_string())?;
         cluster.recover().await?;
         cluster.compare_histories().map_err(|why| format!("round {round}: {why}"))?;
     }
@@ -54,10 +54,10 @@ async fn repeat_without_the_asked_node(world: &World) -> Result<(), String> {
     };
     let request = client.request(action, None, &[]);
     let asked = world.any_member()?;
-    let first = client.order(asked, &request).await?.map_err(|e| e.to_string())?;
+    let first = client.commit(asked, &request).await?.map_err(|e| e.to_string())?;
     cluster.settle().await?;
     let remains = cluster.take_down(asked).await?;
-    let again = client.order(world.any_except(&[asked])?, &request).await?;
+    let again = client.commit(world.any_except(&[asked])?, &request).await?;
     if again.as_ref().map(|again| &again.outcome) != Ok(&first.outcome) {
         return Err(format!("a repeated request ended with {again:?}"));
     }

@@ -104,13 +104,13 @@ async fn restore(world: &DataWorld, service: &Service<'_>, state: SavedState) ->
     eventually(is_final).await?;
     let keys = state.snapshot.keys.iter().map(|key| key.record.id).collect();
     for command in [RestoreCommand::EndImport, RestoreCommand::ConfirmKeys(keys), RestoreCommand::Finish] {
-        world.order(command, None).await?;
+        world.commit(command, None).await?;
     }
     Ok(())
 }
 
 async fn invite(world: &DataWorld, terms: Terms) -> Result<Invitation, String> {
-    let restore = world.order(RestoreCommand::Begin(terms.clone()), None).await?;
+    let restore = world.commit(RestoreCommand::Begin(terms.clone()), None).await?;
     let mut keys = BTreeMap::new();
     for on in &terms.roster {
         keys.insert(
@@ -149,11 +149,11 @@ async fn load(
 ) -> Result<Target, String> {
     let mut chunks = 0;
     for piece in encode(&(snapshot.clone(), supplement.clone())).chunks(CHUNK_BYTES) {
-        world.order(RestoreCommand::Upload { number: chunks, bytes: piece.to_vec().into() }, None).await?;
+        world.commit(RestoreCommand::Upload { number: chunks, bytes: piece.to_vec().into() }, None).await?;
         chunks += 1;
     }
     let snapshot = supplement.digest_with(snapshot);
-    world.order(RestoreCommand::LoadSupplemented { origin: *origin, snapshot, chunks }, None).await?;
+    world.commit(RestoreCommand::LoadSupplemented { origin: *origin, snapshot, chunks }, None).await?;
     let RestoreView { record, membership, .. } = status(world).await?;
     let cluster = world.cluster.genesis.cluster_id();
     let epoch = record.loaded.ok_or("nothing was loaded")?.epoch;
@@ -170,7 +170,7 @@ async fn activate(world: &DataWorld, target: &Target, Choice { resharing, .. }: 
         ready.insert(*on, answers.pop().and_then(|(vote, _)| vote).ok_or("a node rejected its share")?);
     }
     let core = resharing.result(target).map_err(|bad| format!("bad dealers: {bad:?}"))?;
-    world.order(RestoreCommand::Activate { core, ready }, None).await.map(drop)
+    world.commit(RestoreCommand::Activate { core, ready }, None).await.map(drop)
 }
 
 async fn status(world: &DataWorld) -> Result<RestoreView, String> {

@@ -147,7 +147,7 @@ impl Run<'_> {
         cluster.until("the cluster to be well again", Cluster::is_well).await
     }
 
-    /// Those who left make up that a revocation was ordered while they voted, and that they know of it.
+    /// Those who left make up that a revocation was committed while they voted, and that they know of it.
     async fn to_a_client(&self, key: &KeyCertificate) -> Result<(), String> {
         let World { client, cluster, .. } = self.world;
         let request = client.revocation(key);

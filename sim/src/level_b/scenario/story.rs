@@ -27,7 +27,7 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     client.sign(*third, &key, b"signed with a cut link").await?;
     cluster.network.mend(*first, *second);
 
-    // One node crashes, whichever it is; the others order and sign.
+    // One node crashes, whichever it is; the others commit and sign.
     let three = chance.shuffled(&cluster.members());
     let [victim, second, third] = three.as_slice() else { return Err("the scenario is for three nodes".to_owned()) };
     let remains = cluster.take_down(*victim).await?;

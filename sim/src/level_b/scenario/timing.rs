@@ -58,8 +58,8 @@ async fn set_time(world: &Keyed, on: NodeId) -> Result<(), String> {
     let TimeView { state_ms, sequence, .. } = time(world, on)?;
     let set = TimeCommand::Set { time_ms: world.cluster.now_ms(), state_ms, sequence };
     let request = world.client.command(Command::Time(set));
-    match world.client.order(on, &request).await? {
-        Ok(ordered) if ordered.outcome == Outcome::Noted => Ok(()),
+    match world.client.commit(on, &request).await? {
+        Ok(committed) if committed.outcome == Outcome::Noted => Ok(()),
         other => Err(format!("the time was not set: {other:?}")),
     }
 }

@@ -61,9 +61,9 @@ async fn stop_leader(world: &World, first_guest: u64, fault: Fault) -> Result<()
     };
     // Each is sent once, so that no retry hides a failure.
     let asked = cluster.core(follower)?;
-    let orders =
+    let commits =
         requests.iter().map(|request| cluster.within("a committed request", asked.commit_request(request.clone())));
-    let (answers, remains) = join(join_all(orders), stop).await;
+    let (answers, remains) = join(join_all(commits), stop).await;
     cluster.network.heal();
     cluster.restart(leader, remains?).await?;
     cluster.recover().await?;

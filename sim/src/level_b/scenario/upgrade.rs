@@ -59,9 +59,9 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
         return Err("the cluster left the old rules without an upgrade".to_owned());
     }
     let on = world.any_member()?;
-    let ordered = client.change(on, Action::UpgradeCluster { to: NEW }, None).await?;
-    if ordered.outcome != (Outcome::Upgraded { to: NEW }) {
-        return Err(format!("an upgrade came out as {:?}", ordered.outcome));
+    let committed = client.change(on, Action::UpgradeCluster { to: NEW }, None).await?;
+    if committed.outcome != (Outcome::Upgraded { to: NEW }) {
+        return Err(format!("an upgrade came out as {:?}", committed.outcome));
     }
     cluster.until("all nodes to go by the next rules", |cluster| all_at(cluster, NEW)).await?;
     if admits_operator(client, cluster, on).await? {
@@ -117,7 +117,7 @@ async fn admits_operator(client: &Client, cluster: &Cluster, on: NodeId) -> Resu
     let grant = Grant { role: Role::Operator, keys: "*".to_owned() };
     client.change_members(on, Action::AddClient { name: member.name.clone(), key: member.key, grant }).await?;
     let request = client.request(Action::AddMember { id, member, store }, None, &[]);
-    match client.order(on, &request).await? {
+    match client.commit(on, &request).await? {
         Ok(_) => client.change_members(on, Action::RemoveMember { id, lost: false }).await.map(|_| true),
         Err(refusal) if refusal.code == ErrorCode::AlreadyExists => Ok(false),
         Err(refusal) => Err(format!("a node with an operator's identity was refused for another reason: {refusal}")),
@@ -150,7 +150,7 @@ fn all_at(cluster: &Cluster, state_version: u32) -> Result<bool, String> {
 /// An upgrade must be refused, and name exactly these.
 async fn refused(client: &Client, on: NodeId, lacking: &[NodeId]) -> Result<(), String> {
     let request = client.request(Action::UpgradeCluster { to: NEW }, None, &[]);
-    let refusal = match client.order(on, &request).await? {
+    let refusal = match client.commit(on, &request).await? {
         Err(refusal) if refusal.code == ErrorCode::VersionUnknown => refusal,
         answer => return Err(format!("an upgrade that some do not know was answered with {answer:?}")),
     };

@@ -116,7 +116,7 @@ async fn atomic_withdrawal(world: &DataWorld, client: &str) -> Result<SignedRequ
         return Err("the change fits in one request, so no upload is tested".to_owned());
     }
     for piece in pieces {
-        world.order(ConfigCommand::Upload(piece), None).await?;
+        world.commit(ConfigCommand::Upload(piece), None).await?;
     }
     world.cluster.settle().await?;
     Ok(world.client.command(ConfigCommand::Apply(change).into()))
@@ -212,11 +212,11 @@ impl<'w> Logins<'w> {
         let world = self.world;
         let broker = self.world.client.stranger();
         let called = name(called)?;
-        world.order(LoginCommand::AddBroker { name: called.clone(), key: broker.public() }, None).await?;
+        world.commit(LoginCommand::AddBroker { name: called.clone(), key: broker.public() }, None).await?;
         let mut role = LoginRole::new(called.clone(), LoginMethod::AppRole);
         role.brokers.insert(called.clone());
         role.data_grants.insert(DataGrant { role: DataRole::Decrypter, pattern: LOGINS_KEY.to_owned() });
-        world.order(LoginCommand::PutRole { role, replace: false }, None).await?;
+        world.commit(LoginCommand::PutRole { role, replace: false }, None).await?;
         world.cluster.settle().await?;
         Ok((world.query(world.any_member()?, LoginCommand::ShowRole(called), &[]).await?, broker))
     }

@@ -286,8 +286,7 @@ impl<S: Store> SnapshotStore<S> {
         if !self.is_installing().map_err(io_fault)? {
             return Ok(());
         }
-        let snapshot =
-            self.current()?.ok_or_else(|| io::Error::other("the snapshot being installed is missing"))?;
+        let snapshot = self.current()?.ok_or_else(|| io::Error::other("the snapshot being installed is missing"))?;
         for number in 0..snapshot.chunks {
             let rows = self.chunk(SnapshotSlot::Current, snapshot.last_log_id.index, number).map_err(io_fault)?;
             let rows = rows.into_iter().map(|(key, value)| Change::Put(Column::State, key.0, value.0));

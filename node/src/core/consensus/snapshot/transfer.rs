@@ -113,8 +113,7 @@ impl<P: Platform> SnapshotTransfer<P> {
         let (head, snapshot, vote) = {
             let mut incoming = lock(&self.incoming);
             let whole = |incoming: &&mut Incoming| !incoming.is_installing && incoming.is_complete(from, index, chunks);
-            let incoming =
-                incoming.as_mut().filter(whole).ok_or_else(|| misbehaved("the snapshot is incomplete"))?;
+            let incoming = incoming.as_mut().filter(whole).ok_or_else(|| misbehaved("the snapshot is incomplete"))?;
             incoming.is_installing = true;
             (incoming.head, incoming.snapshot.clone(), incoming.vote)
         };

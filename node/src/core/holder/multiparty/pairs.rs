@@ -240,7 +240,10 @@ impl<P: Platform> PairSetups<P> {
         let curve = self.curve_with(partner).or_stop(&self.cx)?;
         let mut pairs = lock(&self.pairs);
         let Some((curve, pair)) = curve.zip(pairs.get_mut(&partner)) else {
-            return Err(Refusal::new(ErrorCode::WrongState, "the peer has banned this node, or shares no such key with it"));
+            return Err(Refusal::new(
+                ErrorCode::WrongState,
+                "the peer has banned this node, or shares no such key with it",
+            ));
         };
         if !pair.may_accept(self.cx.boot_ms()) {
             return Err(Refusal::new(ErrorCode::Overloaded, "the peer has had too many invitations from this node"));

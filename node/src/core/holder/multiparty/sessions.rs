@@ -156,7 +156,9 @@ impl<P: Platform> Sessions<P> {
             match self.peers.call_encoded(to, call.clone(), DELIVERY).await.map_err(aborted)? {
                 Answer::Taken => return Ok(()),
                 Answer::Refused(refusal)
-                    if refusal.code == ErrorCode::NotFound && resend == Resend::UntilOpened && waited < DELIVERY / 2 => {}
+                    if refusal.code == ErrorCode::NotFound
+                        && resend == Resend::UntilOpened
+                        && waited < DELIVERY / 2 => {}
                 _ => return Err(aborted(format_args!("node {to} does not take part"))),
             }
             P::sleep(pause).await;

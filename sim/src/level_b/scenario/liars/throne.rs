@@ -28,7 +28,7 @@ type Answer = AppendEntriesResponse<SimTypes>;
 
 /// How often somebody tries to lead without an election.
 const TRIES: u64 = 5;
-/// Changes that are ordered beside one who ends every leadership.
+/// Changes that are committed beside one who ends every leadership.
 const CHANGES: usize = 6;
 /// How long each of them may take.
 const SOON: Duration = Duration::from_secs(50);
@@ -129,7 +129,7 @@ pub(super) async fn drive_apart(world: &Keyed) -> Result<(), String> {
     cluster.restart(byzantine, remains).await
 }
 
-/// Changes are ordered all the same.
+/// Changes are committed all the same.
 pub(super) async fn depose(world: &Keyed) -> Result<(), String> {
     let cluster = &world.cluster;
     let leader = world.cluster.leader()?;
@@ -164,13 +164,13 @@ pub(super) async fn idle(world: &Keyed) -> Result<(), String> {
         return Err("a leader was left before a tick was due".to_owned());
     }
     cluster.until("the others to replace a leader that commits nothing", |cluster| has_left(cluster, leader)).await?;
-    world.sign_through(&others, b"after a leader that committed nothing").await?;
+    world.sign_through(&others, b"after a leader that ordered nothing").await?;
     cluster.network.repent(leader);
     cluster.recover().await?;
     cluster.compare_histories()
 }
 
-/// So is one that orders much, and dates all of it to one moment.
+/// So is one that commits much, and dates all of it to one moment.
 pub(super) async fn freeze_time(world: &Keyed) -> Result<(), String> {
     let cluster = &world.cluster;
     let leader = world.cluster.leader()?;
