@@ -1,5 +1,5 @@
-//! An evil node: it follows the protocol with one hand and says what it likes with the other, over the real codec, something
-//! else to each receiver. It has the identity and the shares of one node, and what it heard; nothing else.
+//! A Byzantine node: it follows the protocol with one hand and says what it likes with the other, over the real codec,
+//! something else to each receiver. It has the identity and the shares of one node, and what it heard; nothing else.
 //!
 //! What it lies as ([`Part`]) is drawn from the seed, so that an attack is also met alone.
 
@@ -35,7 +35,7 @@ const LATE: u32 = 80;
 /// What is held back comes when so many of a thousand other things happen.
 const AT_LAST: u32 = 120;
 
-/// What an evil node lies as.
+/// What a Byzantine node lies as.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Part {
     /// One that makes a new key with others.
@@ -48,19 +48,19 @@ pub(crate) enum Part {
     Dealer,
     /// A voter that says where it is, and what it has of a key.
     Voter,
-    /// Whoever orders the log.
+    /// The leader of the log.
     Leader,
 }
 
 impl Part {
     pub(crate) const fn class(self) -> &'static str {
         match self {
-            Self::Maker => fault::EVIL_MAKER,
-            Self::Holder => fault::EVIL_HOLDER,
-            Self::Coordinator => fault::EVIL_COORDINATOR,
-            Self::Dealer => fault::EVIL_DEALER,
-            Self::Voter => fault::EVIL_VOTER,
-            Self::Leader => fault::EVIL_LEADER,
+            Self::Maker => fault::BYZANTINE_MAKER,
+            Self::Holder => fault::BYZANTINE_HOLDER,
+            Self::Coordinator => fault::BYZANTINE_COORDINATOR,
+            Self::Dealer => fault::BYZANTINE_DEALER,
+            Self::Voter => fault::BYZANTINE_VOTER,
+            Self::Leader => fault::BYZANTINE_LEADER,
         }
     }
 
@@ -80,7 +80,7 @@ impl Part {
         }
     }
 
-    /// As what somebody wants this to be ordered.
+    /// As what somebody wants this to be committed.
     fn of_payload(payload: Option<&Payload>) -> Self {
         match payload {
             Some(Payload::Generate(Vote::Ready { core, .. })) if core.previous.is_some() => Self::Dealer,
@@ -92,8 +92,8 @@ impl Part {
     }
 }
 
-/// The evil side of a node.
-pub(crate) struct Evil {
+/// The Byzantine side of a node.
+pub(crate) struct Byzantine {
     draw: Draw,
     /// Lies of a thousand things said, by part.
     malice: BTreeMap<Part, u32>,
@@ -113,7 +113,7 @@ pub(crate) struct Evil {
     stolen: Option<Identity>,
 }
 
-impl Evil {
+impl Byzantine {
     pub(crate) fn new(options: &Options, node: NodeId, bug: Option<Bug>) -> Self {
         Self {
             draw: Draw::new(options.seed, &format!("evil {node}")),
@@ -295,9 +295,9 @@ impl Evil {
         }
     }
 
-    /// What it orders as the leader in the place of what it was asked to: nothing, the same twice, something old too, or something that
-    /// nobody with the right asked for.
-    pub(crate) fn orders(&mut self, node: &Node, payload: &[u8]) -> Vec<Vec<u8>> {
+    /// What it commits as the leader in the place of what it was asked to: nothing, the same twice, something old too,
+    /// or something that nobody with the right asked for.
+    pub(crate) fn twist_proposal(&mut self, node: &Node, payload: &[u8]) -> Vec<Vec<u8>> {
         match self.draw.below(4) {
             0 => Vec::new(),
             1 => vec![payload.to_vec(), payload.to_vec()],
@@ -307,7 +307,7 @@ impl Evil {
     }
 }
 
-/// Effects of a step of which nothing was written: an evil node owes its disk nothing.
+/// Effects of a step of which nothing was written: a Byzantine node owes its disk nothing.
 fn unwritten(step: Step<Effect>) -> Vec<Effect> {
     let (writes, sealed) = step.split();
     sealed.release(&writes.durable())

@@ -36,12 +36,12 @@ pub mod fault {
         BRIDGE = "one node between two sides";
         RING = "links of a ring only";
         SWIZZLED = "links cut one by one";
-        EVIL_MAKER = "lie while a key is made";
-        EVIL_HOLDER = "lie of a holder";
-        EVIL_COORDINATOR = "lie of a coordinator";
-        EVIL_DEALER = "lie while shares move";
-        EVIL_VOTER = "lie of a voter";
-        EVIL_LEADER = "lie of a leader";
+        BYZANTINE_MAKER = "lie while a key is made";
+        BYZANTINE_HOLDER = "lie of a holder";
+        BYZANTINE_COORDINATOR = "lie of a coordinator";
+        BYZANTINE_DEALER = "lie while shares move";
+        BYZANTINE_VOTER = "lie of a voter";
+        BYZANTINE_LEADER = "lie of a leader";
         GONE = "node lost for ever";
         PUT_BACK = "disk put back";
         TWICE = "node run twice";
@@ -58,7 +58,7 @@ pub mod situation {
         AFTER_SEND = "crash after the effects left";
         SLOT_WRITTEN = "crash between slot and share";
         SLOT_WIPED = "crash between a slot's end and its share's";
-        DRAWN = "request with commitments in stock";
+        DRAWN = "request with pooled commitments";
         ONE_ROUND = "shares given in one round";
         FULL = "share refused by a full disk";
         REPLAY_REFUSED = "reused request id refused";
@@ -80,7 +80,7 @@ pub mod situation {
         ERASED = "share erased for a destruction";
         ORPHAN = "orphaned share erased";
         ROTATED = "rotation finished";
-        ORDERED_TWICE = "request ordered twice";
+        ORDERED_TWICE = "request committed twice";
         MOVED = "redistribution committed";
         RESHARED = "roster or threshold changed";
         MOVED_AGAIN = "redistribution tried again";
@@ -101,9 +101,9 @@ pub mod situation {
         POSITION_SYNCED = "crash between sync and position";
         OLD_SHOWN = "old head shown to a victim";
         NOTICE_REFUSED = "notice of a withdrawal refused";
-        ENFORCED_CRASH = "right gone as far as crashes go";
-        ENFORCED_BYZANTINE = "right gone though one may lie";
-        NOT_ENFORCED = "withdrawal ordered only";
+        ENFORCED_CRASH = "withdrawal enforced against crashes";
+        ENFORCED_BYZANTINE = "withdrawal enforced against a Byzantine voter";
+        NOT_ENFORCED = "withdrawal committed only";
         WAITED_OUT = "barrier waited for a holder's lease to end";
         SLOW_CLOCK = "barrier waited for a slower clock";
     }

@@ -1,4 +1,4 @@
-//! An honest node of the simulated cluster: a driver over floor 0 that obeys the rules of the real one.
+//! An honest node of the simulated cluster: a driver over the protocol crate that obeys the rules of the real one.
 //!
 //! Writes first, effects against the receipt; what is in RAM is gone after a crash, and the next start has nothing but the bytes
 //! of the disk. The node knows no time, no network and no log of its own: it is told ([`Node::hear`], [`Node::wake`],
@@ -7,12 +7,12 @@
 mod barrier;
 mod coordinate;
 mod dealing;
+mod environment;
 mod fresh;
 mod host;
-mod lots;
+mod nonce_batches;
 mod reconcile;
 mod slots;
-mod surroundings;
 mod want;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,8 +45,8 @@ use crate::count::situation;
 use crate::disk::{Batch, Column, Disk, Map};
 use crate::invariants::promises;
 
+pub(crate) use self::environment::{Env, Frame, Out, Permitted, Released, Reply, Seen, Timer, Verified};
 pub(crate) use self::slots::{opens, usable_share};
-pub(crate) use self::surroundings::{Env, Frame, Out, Permitted, Released, Reply, Seen, Timer, Verified};
 use self::want::{Asker, Want};
 
 /// Why a node does not go on.
@@ -100,7 +100,7 @@ fn settled<T>(result: Result<T, Stop>) -> Result<Result<T, Refusal>, Halt> {
     }
 }
 
-/// A payload that is to be ordered.
+/// A payload that is to be committed.
 struct Proposal {
     bytes: Vec<u8>,
     until_ms: u64,
@@ -109,9 +109,9 @@ struct Proposal {
 
 /// How long a proposal is repeated, milliseconds.
 const PROPOSE_MS: u64 = 5_000;
-/// Between two tries to have a proposal ordered, milliseconds.
+/// Between two tries to have a proposal committed, milliseconds.
 const AGAIN_MS: u64 = 700;
-/// How long a client's request is tried to be ordered, milliseconds.
+/// How long a client's request is tried to be committed, milliseconds.
 const ORDER_MS: u64 = 8_000;
 /// Between two looks at the state without a reason, milliseconds.
 const RECONCILE_MS: u64 = 300;
@@ -134,7 +134,7 @@ pub(crate) struct Node {
     dealing: dealing::Dealing,
     proposals: BTreeMap<Digest, Proposal>,
     /// Clients that wait for a payload to be applied.
-    orders: BTreeMap<Digest, BTreeSet<u64>>,
+    awaiting_commit: BTreeMap<Digest, BTreeSet<u64>>,
     /// Clients that wait for a version to be certified.
     waiting: BTreeMap<u64, (KeyId, KeyVersion)>,
     gate: Gate,
@@ -146,7 +146,7 @@ pub(crate) struct Node {
     asked: BTreeMap<(NodeId, SigningSession), Arc<Round1>>,
     released: BTreeSet<(Digest, Vec<[u8; 32]>)>,
     /// Commitments of others for requests to come.
-    stock: Stock,
+    pool: Stock,
     refills: BTreeMap<u64, NodeId>,
     jobs: BTreeMap<u64, coordinate::Job>,
     calls: BTreeMap<u64, coordinate::Call>,
@@ -219,7 +219,7 @@ impl Node {
             applied,
             dealing: dealing::Dealing::default(),
             proposals: BTreeMap::new(),
-            orders: BTreeMap::new(),
+            awaiting_commit: BTreeMap::new(),
             waiting: BTreeMap::new(),
             gate: Gate::new(me, applied, Arc::clone(&revisions), replays),
             revisions,
@@ -227,7 +227,7 @@ impl Node {
             usage_end,
             asked: BTreeMap::new(),
             released: BTreeSet::new(),
-            stock: Stock::default(),
+            pool: Stock::default(),
             refills: BTreeMap::new(),
             jobs: BTreeMap::new(),
             calls: BTreeMap::new(),
@@ -319,7 +319,7 @@ impl Node {
             }
             WorkCall::SignOneRound(one) => self.want(env, asker, Want::Shares(Package::Received(Signers::Drawn(one)))),
             WorkCall::Lot { key, version, epoch, pairs } => {
-                self.hear_lot(env, (from, frame.call), (key, version, epoch), pairs)
+                self.hear_batch_request(env, (from, frame.call), (key, version, epoch), pairs)
             }
             WorkCall::Position(question) => self.answer_position(env, from, question),
             WorkCall::Withdrawn(request) => self.hear_withdrawn(env, from, frame.call, &request),
@@ -386,19 +386,19 @@ impl Node {
                     self.spread_withdrawal(env, request)?;
                 }
                 let payload = self.propose(env, &Payload::Request(request.clone()), ORDER_MS);
-                self.orders.entry(payload).or_default().insert(ticket);
+                self.awaiting_commit.entry(payload).or_default().insert(ticket);
                 Ok(())
             }
             Path::Read => Err(Refusal::new(ErrorCode::Unsupported, "the simulated node answers no reads").into()),
         }
     }
 
-    /// Has a payload ordered, by whoever leads; repeated until it is applied here or the patience is over. Votes and requests
-    /// are idempotent, so it may be ordered more than once.
-    fn propose(&mut self, env: &mut Env<'_>, payload: &Payload, patience_ms: u64) -> Digest {
+    /// Has a payload committed, by whoever leads; repeated until it is applied here or the timeout has passed. Votes
+    /// and requests are idempotent, so it may be committed more than once.
+    fn propose(&mut self, env: &mut Env<'_>, payload: &Payload, timeout_ms: u64) -> Digest {
         let bytes = encode(payload);
         let digest = payload_digest(&bytes);
-        let until_ms = env.boot_ms + patience_ms;
+        let until_ms = env.boot_ms + timeout_ms;
         match self.proposals.get_mut(&digest) {
             Some(known) => known.until_ms = known.until_ms.max(until_ms),
             None => {

@@ -30,9 +30,10 @@ use crate::core::lock;
 use crate::core::types::{Lane, LinkError, Transport};
 use crate::store::Store;
 
-/// For TCP and TLS: two round trips, and time for a lost packet.
+/// The timeout for TCP and TLS: two round trips, and time for a lost packet.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
-/// For connecting and exchanging hellos, which the peer syncs to disk. Resolving the name has its own timeout.
+/// The timeout for connecting and exchanging hellos, which the peer syncs to disk. Resolving the name has its own
+/// timeout.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(6);
 
 type Answer = oneshot::Sender<Result<Vec<u8>, LinkError>>;
@@ -42,8 +43,8 @@ struct Call {
     answer: Answer,
 }
 
-/// The stream to a peer on one lane. Dropped, it ends.
-struct Wire {
+/// The stream to a peer on one lane. Dropping it ends its task.
+struct PeerStream {
     address: String,
     calls: mpsc::Sender<Call>,
     up: Arc<AtomicBool>,
@@ -51,23 +52,23 @@ struct Wire {
     task: AbortHandle,
 }
 
-impl Drop for Wire {
+impl Drop for PeerStream {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
-type Dial = dyn Fn(NodeId, &Member, Lane) -> Result<Wire, tls::TlsError> + Send + Sync;
+type Dial = dyn Fn(NodeId, &Member, Lane) -> Result<PeerStream, tls::TlsError> + Send + Sync;
 
 /// The streams to all peers.
 #[derive(Clone)]
 pub struct Links {
     peers: Peers,
-    wires: Arc<Mutex<BTreeMap<(NodeId, Lane), Wire>>>,
+    streams: Arc<Mutex<BTreeMap<(NodeId, Lane), PeerStream>>>,
     dial: Arc<Dial>,
 }
 
-/// What every dialling task needs.
+/// The task that keeps the stream to one peer on one lane open.
 struct Dialler<S> {
     boots: PeerBoots<S>,
     /// The only runtime that may change `boots`.
@@ -84,11 +85,11 @@ struct Dialler<S> {
 }
 
 impl Links {
-    /// Dials nobody yet: whom, it is told ([`Transport::follow`]), and `peers` with it. The work lane runs on `workers`, and
-    /// the Raft lane on the caller's runtime.
+    /// Creates the transport without dialling anyone. [`Transport::follow`] names the peers, and updates `peers` too.
+    /// The work lane runs on `workers`, and the Raft lane on the caller's runtime.
     ///
     /// # Errors
-    /// When the identity makes no TLS configuration.
+    /// When no TLS certificate can be made from the identity.
     pub fn new<S: Store>(
         identity: &Identity,
         cluster: ClusterId,
@@ -99,7 +100,7 @@ impl Links {
     ) -> Result<Self, tls::TlsError> {
         let credentials = tls::PeerCredentials::new(identity)?;
         let control = Handle::current();
-        let dial = move |peer: NodeId, member: &Member, lane: Lane| -> Result<Wire, tls::TlsError> {
+        let dial = move |peer: NodeId, member: &Member, lane: Lane| -> Result<PeerStream, tls::TlsError> {
             let _runtime = if lane == Lane::Work { &workers } else { &control }.enter();
             let address = member.peer_address.clone();
             let channel = connect::channel(address.clone(), credentials.to(member.key)?, CONNECT_TIMEOUT);
@@ -119,9 +120,9 @@ impl Links {
                 quarantined: Arc::clone(&quarantined),
             };
             let task = tokio::spawn(dialler.run(queue)).abort_handle();
-            Ok(Wire { address, calls, up, quarantined, task })
+            Ok(PeerStream { address, calls, up, quarantined, task })
         };
-        Ok(Self { peers, wires: Arc::default(), dial: Arc::new(dial) })
+        Ok(Self { peers, streams: Arc::default(), dial: Arc::new(dial) })
     }
 }
 
@@ -133,12 +134,13 @@ impl Transport for Links {
         payload: Vec<u8>,
     ) -> impl Future<Output = Result<Vec<u8>, LinkError>> + Send + 'static {
         let (answer, answered) = oneshot::channel();
-        let sent = match lock(&self.wires).get(&(to, lane)) {
-            Some(wire) if wire.up.load(Ordering::Relaxed) => {
-                wire.calls.try_send(Call { payload, answer }).map_err(|_| LinkError(format!("node {to} is overloaded")))
-            }
+        let sent = match lock(&self.streams).get(&(to, lane)) {
+            Some(stream) if stream.up.load(Ordering::Relaxed) => stream
+                .calls
+                .try_send(Call { payload, answer })
+                .map_err(|_| LinkError(format!("node {to} is overloaded"))),
             Some(_) => Err(LinkError(format!("node {to} is not connected"))),
-            None => Err(LinkError(format!("node {to} is no peer"))),
+            None => Err(LinkError(format!("node {to} is not a peer"))),
         };
         async move {
             sent?;
@@ -147,24 +149,24 @@ impl Transport for Links {
     }
 
     fn reachable(&self, node: NodeId) -> bool {
-        lock(&self.wires).get(&(node, Lane::Work)).is_some_and(|wire| wire.up.load(Ordering::Relaxed))
+        lock(&self.streams).get(&(node, Lane::Work)).is_some_and(|stream| stream.up.load(Ordering::Relaxed))
     }
 
     fn is_quarantined(&self, node: NodeId) -> bool {
-        lock(&self.wires).get(&(node, Lane::Work)).is_some_and(|wire| wire.quarantined.load(Ordering::Relaxed))
+        lock(&self.streams).get(&(node, Lane::Work)).is_some_and(|stream| stream.quarantined.load(Ordering::Relaxed))
     }
 
     fn follow(&self, peers: &BTreeMap<NodeId, Member>) {
         self.peers.set(peers.clone());
-        let mut wires = lock(&self.wires);
-        wires.retain(|(peer, _), wire| peers.get(peer).is_some_and(|member| member.peer_address == wire.address));
+        let mut streams = lock(&self.streams);
+        streams.retain(|(peer, _), stream| peers.get(peer).is_some_and(|member| member.peer_address == stream.address));
         for (peer, member) in peers {
             for lane in [Lane::Raft, Lane::Work] {
-                if wires.contains_key(&(*peer, lane)) {
+                if streams.contains_key(&(*peer, lane)) {
                     continue;
                 }
                 match (self.dial)(*peer, member, lane) {
-                    Ok(wire) => drop(wires.insert((*peer, lane), wire)),
+                    Ok(stream) => drop(streams.insert((*peer, lane), stream)),
                     Err(error) => tracing::error!(%peer, %error, "cannot dial peer"),
                 }
             }
@@ -173,14 +175,14 @@ impl Transport for Links {
 }
 
 impl<S: Store> Dialler<S> {
-    /// Opens the stream again and again until the node stops.
+    /// Keeps the stream open, redialling with backoff, until the node stops.
     async fn run(self, mut queue: mpsc::Receiver<Call>) {
         let mut pause = Duration::from_millis(20);
-        let mut told = false;
+        let mut is_reported = false;
         loop {
             // Outside the timeout below. The channel reuses the result, or reports the error.
             let _ = connect::resolve(&self.address).await;
-            // The library below fails on some headers that a peer may answer with: that ends the try and not this task.
+            // The gRPC library panics on some response headers. That must end only this attempt, not the task.
             let opening = AssertUnwindSafe(self.open()).catch_unwind();
             let opened = tokio::time::timeout(OPEN_TIMEOUT, opening).await;
             let opened = opened.map(|opened| opened.unwrap_or_else(|_| Err(unreachable("the answer cannot be read"))));
@@ -197,8 +199,8 @@ impl<S: Store> Dialler<S> {
                     let Some(why) = why else { return };
                     tracing::info!(peer = %self.peer, lane = ?self.lane, %why, "peer stream closed");
                 }
-                // A peer that refuses this node as stale says what its operator must know.
-                Ok(Err(error)) if quarantined && !std::mem::replace(&mut told, true) => {
+                // The operator must learn of a quarantine, so the first one is logged as an error.
+                Ok(Err(error)) if quarantined && !std::mem::replace(&mut is_reported, true) => {
                     tracing::error!(peer = %self.peer, %error, "peer connection rejected: one side has put the other in quarantine");
                 }
                 Ok(Err(error)) => {
@@ -206,7 +208,7 @@ impl<S: Store> Dialler<S> {
                 }
                 Err(_) => tracing::debug!(peer = %self.peer, lane = ?self.lane, "peer connection timed out"),
             }
-            // Whoever waits for a stream that broke is told at once.
+            // Calls that were queued for the broken stream fail at once.
             while let Ok(call) = queue.try_recv() {
                 let _ = call.answer.send(Err(LinkError(format!("node {} is not connected", self.peer))));
             }
@@ -234,7 +236,7 @@ impl<S: Store> Dialler<S> {
         let first = answers.message().await.map_err(|status| from_status(&status))?;
         let theirs = first.and_then(|frame| frame.hello).ok_or_else(|| unreachable("the peer did not say hello"))?;
         let arrival = check_hello(&self.cluster, &theirs)?;
-        // Dialled or dialling: a peer that went back in time gets nothing of this node.
+        // A peer whose store was rolled back is refused whichever side dialled.
         let boots = self.boots.clone();
         let peer = self.peer;
         run_on(&self.control, async move { boots.was_dialled(peer, arrival, before).await }).await.map_err(
@@ -251,7 +253,7 @@ fn unreachable(why: &str) -> Refusal {
     Refusal::new(ErrorCode::Unreachable, why)
 }
 
-/// Carries calls out and answers back until the stream breaks (why) or the node stops (none).
+/// Sends calls and delivers their answers. Returns why the stream broke, or `None` when the node stops.
 async fn carry(
     queue: &mut mpsc::Receiver<Call>,
     frames: mpsc::Sender<Frame>,

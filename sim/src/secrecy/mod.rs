@@ -153,7 +153,7 @@ impl Ledger {
         self.keys.insert(place, secret);
     }
 
-    /// Something leaves a node, before anything evil is made of it: what it drew, and for whom.
+    /// Something leaves a node, before anything Byzantine is made of it: what it drew, and for whom.
     pub(crate) fn sent(&mut self, from: NodeId, call: &[u8]) {
         match shares_in(call) {
             Some(WorkCall::Generate(message)) => self.said(from, &message),
@@ -186,7 +186,7 @@ impl Ledger {
         }
     }
 
-    /// A node wants something ordered.
+    /// A node wants something committed.
     pub(crate) fn proposed(&mut self, payload: &[u8]) {
         const DEAL: u8 = 8;
         if payload.get(1) != Some(&DEAL) {
@@ -235,8 +235,8 @@ impl Ledger {
         }
     }
 
-    /// Something reached a node. What an evil sender gives away that is not its own does not count: everybody may give away what
-    /// it knows.
+    /// Something reached a node. What a Byzantine sender gives away that is not its own does not count: everybody may
+    /// give away what it knows.
     pub(crate) fn received(&mut self, from: NodeId, receiver: NodeId, honest: bool, call: &[u8]) {
         let (digest, to) = match shares_in(call) {
             Some(WorkCall::Generate(SignedMessage { ceremony, to: Some(to), body: Body::Round2 { .. }, .. })) => {

@@ -1,4 +1,4 @@
-//! Requests that change the replicated state.
+//! Commits the requests that change the replicated state. Clients send them through the gRPC call `Order`.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -18,9 +18,9 @@ use symbolon_protocol::state::degraded;
 use symbolon_protocol::state::view::{self, KeyView, VersionView};
 use symbolon_protocol::table::read;
 
-use super::admission::{Admission, CATCH_UP_TIMEOUT, Freshness};
+use super::admission::{Admission, CATCH_UP_TIMEOUT, Freshness, Repeat};
 use super::refusals::RefusalMessages;
-use crate::core::consensus::barrier::Ordered;
+use crate::core::consensus::barrier::CommitReply;
 use crate::core::consensus::raft_state::RequestName;
 use crate::core::consensus::records::Records;
 use crate::core::consensus::{Barriers, Consensus, Members, Peers, Reconfiguration, Replica};
@@ -36,7 +36,7 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(4);
 const DKG_TIMEOUT: Duration = Duration::from_secs(50);
 
 /// Proposes requests, and waits until their effects are complete.
-pub(crate) struct Orders<P: Platform> {
+pub(crate) struct Committer<P: Platform> {
     cx: Arc<NodeContext<P>>,
     members: Arc<Members<P>>,
     peers: Arc<Peers<P>>,
@@ -48,7 +48,7 @@ pub(crate) struct Orders<P: Platform> {
     messages: Mutex<RefusalMessages>,
 }
 
-impl<P: Platform> Orders<P> {
+impl<P: Platform> Committer<P> {
     pub(super) fn new(consensus: &Consensus<P>, holder: &Holder<P>, admission: &Arc<Admission<P>>) -> Self {
         Self {
             cx: Arc::clone(&consensus.cx),
@@ -66,7 +66,7 @@ impl<P: Platform> Orders<P> {
     /// Commits a request. For a new key version, also waits until it is certified or has failed.
     ///
     /// An error carries a [`Certainty`] unless this attempt provably changed nothing.
-    pub(crate) async fn submit(&self, request: SignedRequest) -> Result<Ordered, Refusal> {
+    pub(crate) async fn submit(&self, request: SignedRequest) -> Result<CommitReply, Refusal> {
         let verified = request.verify_command(&self.cx.cluster)?;
         // What admission checks may have changed since the first attempt, even through the request itself.
         let outcome = match self.admission.recorded_outcome(&verified)? {
@@ -110,23 +110,28 @@ impl<P: Platform> Orders<P> {
         self.local_outcome(request, verified, reported).await
     }
 
-    /// Admits a request that has its outcome. A proof needs the request's entry, so it is logged again if a snapshot has
-    /// skipped that, and its client may still make it.
+    /// Handles a repeated request whose outcome is already recorded.
+    ///
+    /// Proving the outcome needs the request's log entry. If a snapshot made this node skip that entry, and the client
+    /// is still authorised, the request is proposed again.
     async fn repeat(
         &self,
         request: &SignedRequest,
         verified: &VerifiedRequest<Command>,
         outcome: &Outcome,
     ) -> Result<(), Refusal> {
-        let may_log =
+        let repeat =
             self.admission.admit_repeat(request, verified).map_err(|refusal| Certainty::Unknown.mark(refusal))?;
-        if may_log && !matches!(outcome, Outcome::Refused(_)) && self.placed(request, outcome)?.is_none() {
+        if repeat == Repeat::MayPropose
+            && !matches!(outcome, Outcome::Refused(_))
+            && self.placed(request, outcome)?.is_none()
+        {
             let _ = self.replica.propose(&Payload::Request(request.clone()), COMMIT_TIMEOUT).await;
         }
         Ok(())
     }
 
-    /// Where this node's own log has a request with this outcome.
+    /// Finds the entry of this node's own log at which a request had this outcome.
     fn placed(&self, request: &SignedRequest, outcome: &Outcome) -> Result<Option<Placed>, Refusal> {
         Records::of(self.cx.store.clone()).placed(request, outcome).or_stop(&self.cx)
     }
@@ -137,7 +142,7 @@ impl<P: Platform> Orders<P> {
         request: &SignedRequest,
         body: &RequestBody<Command>,
         outcome: Outcome,
-    ) -> Result<Ordered, Refusal> {
+    ) -> Result<CommitReply, Refusal> {
         let action = &body.action;
         let key = match &outcome {
             // An approver did not request the key, and does not wait for it. An importer has yet to deal its shares.
@@ -151,16 +156,16 @@ impl<P: Platform> Orders<P> {
         self.reconfiguration.await_proof(&outcome).await?;
         let entry = self.placed(request, &outcome)?;
         let index = entry.map(|entry| entry.index).or(self.replica.applied_index()).unwrap_or(0);
-        let ordered = Ordered { index, outcome, key, barrier: None };
+        let committed = CommitReply { index, outcome, key, barrier: None };
         let report = match entry {
-            Some(entry) => self.barriers.confirm(action, entry, &ordered).await.or_stop(&self.cx)?,
+            Some(entry) => self.barriers.confirm(action, entry, &committed).await.or_stop(&self.cx)?,
             None => Report::unenforced(index),
         };
-        if ordered.outcome.needs_barrier(action) {
+        if committed.outcome.needs_barrier(action) {
             let enforced = report.enforced.name();
             tracing::info!(request = %body.request_id, index = report.index, enforced, "permission withdrawn");
         }
-        Ok(Ordered { barrier: Some(report), ..ordered })
+        Ok(CommitReply { barrier: Some(report), ..committed })
     }
 
     /// Keeps the message of a refusal that was just applied, for its client.
@@ -168,8 +173,8 @@ impl<P: Platform> Orders<P> {
         lock(&self.messages).remember(request, refusal);
     }
 
-    /// The outcome according to this node's own state or log, since the leader's report is not trusted. Otherwise a leader
-    /// could have every voter give the same false refusal.
+    /// Returns a request's outcome according to this node's own state or log, since the leader's report is not trusted.
+    /// Otherwise a leader could have every voter give the same false refusal.
     pub(super) async fn local_outcome(
         &self,
         request: &SignedRequest,
@@ -192,7 +197,7 @@ impl<P: Platform> Orders<P> {
         P::timeout(COMMIT_TIMEOUT, wait).await.unwrap_or_else(|_| Err(self.replica.no_quorum()))
     }
 
-    /// A DKG needs its whole roster, so refuse now instead of timing out later.
+    /// Refuses a key generation whose roster is not all reachable. A DKG needs every node, and would only time out.
     fn check_roster_reachable(&self, body: &RequestBody<Command>) -> Result<(), Refusal> {
         let Some(Action::CreateKey { plan, .. } | Action::RotateKey { plan, .. }) = body.action.as_action() else {
             return Ok(());
@@ -212,7 +217,7 @@ impl<P: Platform> Orders<P> {
     async fn await_certificate(&self, key: KeyId, version: KeyVersion) -> Result<KeyView, Refusal> {
         let certified = self.cx.watch_key(key, self.replica.watch_applied(), || self.certified(key, version));
         P::timeout(DKG_TIMEOUT, certified).await.map_err(|_| {
-            let message = "the generation still runs; `symbolon key show KEY` tells how far it is";
+            let message = "key generation is still running; `symbolon key show KEY` shows its progress";
             Refusal::new(ErrorCode::DeadlineExceeded, message)
         })?
     }

@@ -12,7 +12,7 @@ use symbolon_protocol::peer::WorkCall;
 
 use crate::core::types::Lane;
 
-/// An answer costs one call for each this many bytes.
+/// The number of bytes of an answer that are charged as one call.
 const BYTES_PER_CALL: usize = 1024;
 
 /// The budget that each key has spent in the current second of the boot clock.
@@ -63,7 +63,7 @@ impl<K: Ord> RateLimiter<K> {
         if *spent <= PEER_CALLS {
             return Ok(());
         }
-        Err(Refusal::new(ErrorCode::Overloaded, "this is more than one node or client may ask for in a second"))
+        Err(Refusal::new(ErrorCode::Overloaded, "this node or client has exceeded its limit of requests per second"))
     }
 }
 

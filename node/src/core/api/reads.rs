@@ -39,7 +39,7 @@ use crate::core::health::{Doctor, EventFeed, Health, StatusReporter};
 use crate::core::holder::Holder;
 use crate::core::holder::evaluation::Evaluations;
 use crate::core::holder::recorder::UsageRecorder;
-use crate::core::types::{Platform, Surroundings as _};
+use crate::core::types::{Environment as _, Platform};
 use crate::store::Store as _;
 
 /// The applied index, a page of share operations, and the id to continue after.
@@ -64,7 +64,7 @@ pub(crate) struct Reads<P: Platform> {
     status: Arc<StatusReporter<P>>,
     admission: Arc<Admission<P>>,
     backups: BackupQueries<P>,
-    /// Lists of secrets and of the catalog are read one at a time.
+    /// Held while a listing scans the tables, so that only one runs at a time.
     listing: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -302,8 +302,8 @@ impl<P: Platform> Reads<P> {
             None => None,
         };
         let core = certificate.map(|certificate| certificate.core).filter(|core| core.holders.contains(&self.cx.me));
-        let core = core.ok_or_else(|| Refusal::new(ErrorCode::NotFound, "it holds no share of that version"))?;
-        let quote = self.cx.surroundings.quote(qualifying_data(&core, &self.cx.identity.public(), challenge)).await?;
+        let core = core.ok_or_else(|| Refusal::new(ErrorCode::NotFound, "this node holds no share of that version"))?;
+        let quote = self.cx.env.quote(qualifying_data(&core, &self.cx.identity.public(), challenge)).await?;
         Ok(encode(&HolderQuote::new(quote, &core, &self.cx.identity)))
     }
 
@@ -312,16 +312,18 @@ impl<P: Platform> Reads<P> {
         Query { client, body: request.body(), now_ms: cx.now_ms() }.answer(&cx.store.view()).or_stop(cx)?
     }
 
-    /// A list may read every row, so it gets its own thread.
+    /// Answers a listing on a blocking thread, because it may read every row.
     async fn list_from_tables(&self, query: Admitted) -> Result<Vec<u8>, Refusal> {
         let cx = Arc::clone(&self.cx);
         // The guard goes with the work, which continues if the client has gone.
         let listing = Arc::clone(&self.listing).lock_owned().await;
         let answer = move || (Self::read_tables(&cx, &query), drop(listing)).0;
-        P::spawn_blocking(answer).await.unwrap_or_else(|_| Err(Refusal::new(ErrorCode::Unreachable, "the node stops")))
+        P::spawn_blocking(answer)
+            .await
+            .unwrap_or_else(|_| Err(Refusal::new(ErrorCode::Unreachable, "the node is stopping")))
     }
 
-    /// Certificates are public, so this needs no request.
+    /// Returns the encoded certificate of a key version. Certificates are public, so no signed request is needed.
     pub(crate) fn certificate(&self, core: &CertificateCore) -> Option<Vec<u8>> {
         self.cx.revisions.read(|| {
             let version = self.cx.version_record(&core.key, core.version).ok()??;
@@ -347,16 +349,16 @@ fn page_size(limit: u32) -> usize {
     usize::try_from(limit).unwrap_or(1)
 }
 
-/// Finishes work that stores a share even if the client has gone, because a write that is abandoned halfway could escape its
-/// erasure.
+/// Finishes work that stores a share even if the client has gone, because a write that is abandoned halfway could
+/// escape its erasure.
 pub(super) async fn run_to_end<P: Platform>(
     work: impl Future<Output = Result<Vec<u8>, Refusal>> + Send + 'static,
 ) -> Result<Vec<u8>, Refusal> {
     let (answer, answered) = tokio::sync::oneshot::channel();
     P::spawn(async move { drop(answer.send(work.await)) });
-    answered.await.unwrap_or_else(|_| Err(Refusal::new(ErrorCode::Unreachable, "the node stops")))
+    answered.await.unwrap_or_else(|_| Err(Refusal::new(ErrorCode::Unreachable, "the node is stopping")))
 }
 
 pub(super) fn wrong_call() -> Refusal {
-    Refusal::new(ErrorCode::InvalidArgument, "the request asks for something else than the call")
+    Refusal::new(ErrorCode::InvalidArgument, "the signed request does not match the call that carries it")
 }

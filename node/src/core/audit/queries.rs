@@ -28,7 +28,7 @@ use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::holder::Holder;
 use crate::core::holder::recorder::UsageRecorder;
 use crate::core::holder::shares::ShareStore;
-use crate::core::types::{Platform, Surroundings as _};
+use crate::core::types::{Environment as _, Platform};
 use crate::store::Store as _;
 
 /// The most records scanned for one page.
@@ -106,7 +106,8 @@ impl<P: Platform> AuditQueries<P> {
         self.usage.log().explain(request).or_stop(&self.cx)?.into_iter().map(|record| self.usage_view(record)).collect()
     }
 
-    /// Refuses to vote on a page while this node lacks entries from its start on. It would skip them, and a liar could copy that.
+    /// Refuses to vote on a page while this node lacks entries from its start on. It would skip them, and a Byzantine
+    /// node could copy that.
     pub(crate) fn check_kept(&self, page: &Page) -> Result<(), Refusal> {
         let records = self.history.records();
         let gap_ends = records.gaps().or_stop(&self.cx)?.into_iter().map(|(_, to)| to);
@@ -271,12 +272,12 @@ impl<P: Platform> AuditQueries<P> {
     /// Examines one part of the store. The first is a scrub of the disk: the others may be read from a cache, and reading a
     /// damaged block would stop the node.
     async fn examine(self: &Arc<Self>, after: Bytes) -> Result<Examined, Refusal> {
-        let surroundings = &self.cx.surroundings;
+        let env = &self.cx.env;
         let number = match awaited_scrub(&after) {
-            Some(number) if number <= surroundings.disk_health().requested => number,
+            Some(number) if number <= env.disk_health().requested => number,
             None if !after.0.is_empty() => return self.examine_records(after).await,
             // After a restart, scrubs are numbered anew.
-            _ => surroundings.request_scrub(),
+            _ => env.request_scrub(),
         };
         let Some(health) = self.cx.await_scrub(number).await else {
             return Ok(Examined { next: Some(scrub_cursor(number)), ..Examined::default() });

@@ -27,7 +27,7 @@ use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::holder::Holder;
 use crate::core::holder::recorder::UsageRecorder;
 use crate::core::holder::shares::ShareStore;
-use crate::core::types::{Platform, Surroundings as _};
+use crate::core::types::{Environment as _, Platform};
 use crate::store::{AnyTables, Store as _};
 
 /// How long a node waits for an entry that another has applied.
@@ -36,7 +36,7 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 type Request = VerifiedRequest<Command>;
 type Answer<T> = Result<Result<T, Refusal>, StoreFault>;
 
-/// What a request may have dealt, and to whom.
+/// The authorisation of a request to deal shares: which sharings, to which recipients, and with which threshold.
 struct Permit {
     recipients: Recipients,
     threshold: Threshold,
@@ -104,7 +104,7 @@ impl<P: Platform> Escrow<P> {
         Ok(encode(&manifest.sign(&self.cx.identity)))
     }
 
-    /// Like [`Self::attest`], for the backup service.
+    /// Signs the manifest of the backup service's increment if this node had the same state at its origin.
     pub(crate) async fn attest_increment(
         &self,
         request: &Request,
@@ -149,7 +149,8 @@ impl<P: Platform> Escrow<P> {
         let _ = P::timeout(APPLY_TIMEOUT, wait).await;
     }
 
-    /// Like any use of a share, a dealing leaves only after its usage record is durable and a second permit has passed.
+    /// Deals this node's shares of some versions to a backup's recipients. As with any use of a share, the dealings are
+    /// released only after the usage record is durable and the request has been authorised a second time.
     pub(crate) async fn deal(
         &self,
         (signed, request): (&SignedRequest, &Request),
@@ -160,7 +161,7 @@ impl<P: Platform> Escrow<P> {
         let with_share = |core: CertificateCore| Some((self.shares.read(&core).ok()?, core));
         let shares: Vec<_> = sharings.into_iter().map(|core| core.and_then(with_share)).collect();
         let me = self.cx.me;
-        let mut rng = self.cx.surroundings.rng();
+        let mut rng = self.cx.env.rng();
         let deal = move |held: Option<(ShareSecret, CertificateCore)>| {
             held.and_then(|(share, core)| Dealing::new(&core, (me, &share), (&recipients, threshold), &mut rng))
         };

@@ -1,4 +1,5 @@
-//! Confirms committed changes: a majority proves each, and a withdrawal is answered once it is enforced (`docs/spec/fresh.md`).
+//! Confirms committed changes: a majority proves each, and a withdrawal is answered once it is enforced
+//! (`docs/spec/fresh.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -24,7 +25,7 @@ use symbolon_protocol::state::proposals::ProposalRecord;
 use symbolon_protocol::state::view::KeyView;
 use symbolon_protocol::table::{StoreFault, read};
 
-use super::lease::LeaseKeeper;
+use super::lease::{LeaseKeeper, Suspension};
 use super::members::Members;
 use super::peers::Peers;
 use super::positions::{Positions, has_majority};
@@ -37,10 +38,11 @@ use crate::store::Store;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 const REACHABILITY_INTERVAL: Duration = Duration::from_millis(250);
 
+/// The withdrawal that a barrier enforces, and the holders that it waits for.
 struct Scope {
     /// The entry that withdraws the permission.
     entry: Placed,
-    /// The entry of the request, if that is an earlier one.
+    /// For a rotation, the entry of the request, which precedes the activation of the new version.
     began: Option<Placed>,
     /// The affected holders, each with its staleness bound in milliseconds.
     holders: Holders,
@@ -48,14 +50,14 @@ struct Scope {
 
 /// The reply to a committed request.
 #[derive(Debug)]
-pub struct Ordered {
-    /// The index of its entry.
+pub struct CommitReply {
+    /// The log index of the request's entry.
     pub index: u64,
-    /// The outcome of applying it.
+    /// The outcome of applying the request.
     pub outcome: Outcome,
     /// For a new key version: the key as it is now.
     pub key: Option<KeyView>,
-    /// The proof that voters have applied it and, for a withdrawal, how far it is enforced.
+    /// The proof that voters have applied the request and, for a withdrawal, how far it is enforced.
     pub barrier: Option<Report>,
 }
 
@@ -66,7 +68,7 @@ pub(crate) struct Barriers<P: Platform> {
     peers: Arc<Peers<P>>,
     lease: Arc<LeaseKeeper<P>>,
     positions: Arc<Positions<P>>,
-    /// By log index; the oldest is evicted first.
+    /// The barriers by log index. The oldest is evicted first.
     open: Mutex<BTreeMap<u64, Arc<Mutex<Barrier>>>>,
     /// Held by the one thread that scans all keys, even after its caller has gone.
     scan: Arc<tokio::sync::Mutex<()>>,
@@ -88,7 +90,7 @@ impl<P: Platform> Barriers<P> {
     /// Suspends the permission that a request withdraws, here and on all peers, before the request is committed.
     pub(crate) fn announce(self: &Arc<Self>, request: &SignedRequest) {
         // An invalid request is refused when it is proposed.
-        if !matches!(self.lease.withhold(request), Ok(true)) {
+        if !matches!(self.lease.suspend(request), Ok(Suspension::Suspended)) {
             return;
         }
         for node in self.members.others() {
@@ -101,22 +103,23 @@ impl<P: Platform> Barriers<P> {
         }
     }
 
-    /// Waits until a committed command is confirmed as far as possible, and reports how far. `entry` is its own.
+    /// Waits until a committed command is confirmed as far as possible, and reports how far. `entry` is the command's
+    /// entry in this node's log.
     pub(crate) async fn confirm(
         self: &Arc<Self>,
         command: &Command,
         entry: Placed,
-        ordered: &Ordered,
+        committed: &CommitReply,
     ) -> Result<Report, StoreFault> {
         let proposed = self.proposed(command)?;
-        let scope = match Confirmation::of(command, proposed.as_ref(), &ordered.outcome) {
+        let scope = match Confirmation::of(command, proposed.as_ref(), &committed.outcome) {
             Confirmation::Majority => return self.prove(entry).await,
             Confirmation::Voters => Some(Scope { entry, began: None, holders: Holders::new() }),
             Confirmation::Holders if matches!(command.as_action(), Some(Action::RotateKey { .. })) => {
-                self.scope_of_rotation(entry, ordered)?
+                self.scope_of_rotation(entry, committed)?
             }
             Confirmation::Holders => {
-                let holders = self.holders(proposed.as_ref().unwrap_or(command), &ordered.outcome).await?;
+                let holders = self.holders(proposed.as_ref().unwrap_or(command), &committed.outcome).await?;
                 holders.map(|holders| Scope { entry, began: None, holders })
             }
         };
@@ -126,14 +129,14 @@ impl<P: Platform> Barriers<P> {
         }
     }
 
-    /// A report without the barrier's wait: it only proves that a majority has applied an entry.
+    /// Proves that a majority has applied an entry, without waiting for leases to end as a barrier does.
     async fn prove(&self, entry: Placed) -> Result<Report, StoreFault> {
         let positions = self.positions.of_majority(entry.index, &self.provers(entry.index)?).await.unwrap_or_default();
         let place = entry.place(&self.cx.tables(), positions.iter().map(|signed| signed.position.applied))?;
         Ok(Report { positions, place, ..Report::unenforced(entry.index) })
     }
 
-    /// The voters right before an entry, and those of today. A majority of either proves it.
+    /// The voters right before an entry, and the current voters. A majority of either set proves the entry.
     fn provers(&self, index: u64) -> Result<[BTreeSet<NodeId>; 2], StoreFault> {
         let before = links::electorates(&self.cx.tables(), index)?.pop().map(|electorate| electorate.voters);
         Ok([before.unwrap_or_default(), self.members.voters().into_iter().collect()])
@@ -208,9 +211,9 @@ impl<P: Platform> Barriers<P> {
         P::spawn_blocking(move || (find(), guard)).await.ok().map(|(holders, _)| holders).transpose()
     }
 
-    /// Earlier versions stop signing at the entry that activates the new one.
-    fn scope_of_rotation(&self, began: Placed, ordered: &Ordered) -> Result<Option<Scope>, StoreFault> {
-        let (Some(key), Outcome::Generating { version, .. }) = (&ordered.key, &ordered.outcome) else {
+    /// The scope of a rotation's barrier: earlier versions stop signing at the entry that activates the new one.
+    fn scope_of_rotation(&self, began: Placed, committed: &CommitReply) -> Result<Option<Scope>, StoreFault> {
+        let (Some(key), Outcome::Generating { version, .. }) = (&committed.key, &committed.outcome) else {
             return Ok(None);
         };
         let certificate = key.version(*version).and_then(|made| made.certificate.as_ref());
@@ -220,7 +223,8 @@ impl<P: Platform> Barriers<P> {
         Ok(Some(Scope { entry, began: Some(began), holders }))
     }
 
-    /// If a new version was staged, its predecessors stop only at its promotion, which this node has applied.
+    /// Runs a second barrier if a rotation's new version may have been staged. Its predecessors then stop only at its
+    /// promotion, which this node has applied.
     async fn enforce_promotion(self: &Arc<Self>, rotation: &Scope) -> Result<Enforced, StoreFault> {
         // Disabling the setting promotes too, so a cluster with a backup service always waits.
         let may_be_staged = enabled_settings(&self.cx.tables())?.contains(&Setting::BackupRequire)

@@ -1,4 +1,5 @@
-//! The freshness lease: polling the voters, answering their polls, and waiting for a valid lease (`docs/spec/fresh.md`).
+//! The freshness lease: polling the voters, answering their polls, and waiting for a valid lease
+//! (`docs/spec/fresh.md`).
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -24,7 +25,7 @@ use symbolon_protocol::wire::{decode, encode};
 use tokio::sync::{Notify, watch};
 
 use super::adopt::read_adoption;
-use super::boots::{PeerBoots, PositionThrottle};
+use super::boots::{PeerBoots, PositionThrottle, Urgency};
 use super::election::Voters;
 use super::members::Members;
 use super::peers::Peers;
@@ -44,6 +45,15 @@ const MIN_PERIOD: Duration = Duration::from_millis(limits::LEASE_PERIOD_MIN_MS);
 /// The staleness bound of a node that holds no share.
 const NO_KEY: u64 = u64::MAX;
 
+/// The effect on this node of a withdrawal that is announced before it is committed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Suspension {
+    /// The permission is suspended until the request is applied locally or expires.
+    Suspended,
+    /// The request withdraws nothing that is in use.
+    NotNeeded,
+}
+
 /// Drives this node's [`Lease`], and tracks withdrawals that are not applied yet.
 pub(crate) struct LeaseKeeper<P: Platform> {
     cx: Arc<NodeContext<P>>,
@@ -62,7 +72,7 @@ pub(crate) struct LeaseKeeper<P: Platform> {
     log_end: Option<u64>,
     /// The number of entries for which this node may have signed another history, before it adopted a peer's.
     signed_entries: u64,
-    /// Whether this node reports its position.
+    /// Whether this node has caught up far enough since its start to sign its position.
     ready: AtomicBool,
     /// The smallest `max_staleness_ms` among the keys that this node holds.
     min_staleness_ms: AtomicU64,
@@ -110,18 +120,21 @@ impl<P: Platform> LeaseKeeper<P> {
         }
     }
 
-    /// Takes a verified position for a barrier and returns whether its signer is trusted; `None` after a store fault. A
-    /// trusted position is stored durably, so that a later rollback of that node is detected.
+    /// Records a verified position for a barrier and returns whether its signer is trusted; `None` after a store fault.
+    /// A trusted position is stored durably, so that a later rollback of that node is detected.
     pub(super) async fn record_position(self: &Arc<Self>, signed: &SignedPosition) -> Option<bool> {
         let trusted = self.with_lease(|lease, _| Ok(lease.compare_one(signed)))?;
         if trusted && signed.position.node != self.cx.me {
-            self.boots.note(&signed.position, &self.throttle, (self.cx.boot_ms(), true)).or_stop(&self.cx).ok()?;
+            self.boots
+                .note(&signed.position, &self.throttle, self.cx.boot_ms(), Urgency::Immediate)
+                .or_stop(&self.cx)
+                .ok()?;
             self.cx.store.sync().await.or_stop(&self.cx).ok()?;
         }
         Some(trusted)
     }
 
-    /// The voters that signed two histories. Their statements are ignored.
+    /// The voters that equivocated, by signing two histories that conflict. Their statements are ignored.
     pub(crate) fn equivocators(&self) -> BTreeSet<NodeId> {
         lock(&self.lease).liars()
     }
@@ -169,7 +182,7 @@ impl<P: Platform> LeaseKeeper<P> {
         question: Question,
     ) -> Result<SignedPosition, Refusal> {
         if question.seen.len() > limits::POSITIONS_TOLD {
-            return Err(Refusal::new(ErrorCode::TooLarge, "a question that tells of more positions than there can be"));
+            return Err(Refusal::new(ErrorCode::TooLarge, "the poll relays too many positions"));
         }
         let applied = self.replica.applied_index();
         let tables = self.cx.tables();
@@ -195,7 +208,7 @@ impl<P: Platform> LeaseKeeper<P> {
         Ok(position.sign(&self.cx.identity, &self.cx.cluster))
     }
 
-    /// The current evidence. Take it before reading the state that is to be acted on.
+    /// The lease's current evidence of freshness. Take it before reading the state that is to be acted on.
     pub(crate) fn evidence(&self) -> Option<Evidence> {
         lock(&self.lease).evidence()
     }
@@ -230,7 +243,8 @@ impl<P: Platform> LeaseKeeper<P> {
         if !lock(&self.withdrawn).hit(body, self.cx.now_ms()) {
             return Ok(());
         }
-        let message = format!("{} waits for a request that takes this right away", self.members.name_of(self.cx.me));
+        let message =
+            format!("{} has suspended this permission: its withdrawal is pending", self.members.name_of(self.cx.me));
         Err(Refusal::new(ErrorCode::NotFresh, message))
     }
 
@@ -258,19 +272,18 @@ impl<P: Platform> LeaseKeeper<P> {
     }
 
     /// Verifies an uncommitted withdrawal and suspends the permission until the request is applied locally or expires.
-    /// False if it withdraws nothing that is in use.
-    pub(crate) fn withhold(&self, request: &SignedRequest) -> Result<bool, Refusal> {
+    pub(crate) fn suspend(&self, request: &SignedRequest) -> Result<Suspension, Refusal> {
         let tables = self.cx.tables();
         let now_ms = self.cx.now_ms();
         let checked = Subject::withdrawn_by(&tables, &self.cx.cluster, now_ms, request).or_stop(&self.cx)?;
-        let Some((verified, subject)) = checked? else { return Ok(false) };
+        let Some((verified, subject)) = checked? else { return Ok(Suspension::NotNeeded) };
         let mut withdrawn = lock(&self.withdrawn);
         withdrawn.note(&verified, subject);
         // It may have been applied already.
         let body = verified.body();
         let noted = |client: &PublicKey, id: &RequestId| (*client, *id) == (body.client, body.request_id);
         withdrawn.settle(&tables, now_ms, noted).or_stop(&self.cx)?;
-        Ok(true)
+        Ok(Suspension::Suspended)
     }
 
     /// Nodes whose history differs from this node's, each with an index at which it does.
@@ -353,7 +366,9 @@ impl<P: Platform> LeaseKeeper<P> {
             Ok((lease.highest(from), notices))
         });
         let Some(highest) = highest.flatten() else { return };
-        if let Ok(true) = self.boots.note(&highest, &self.throttle, (self.cx.boot_ms(), false)).or_stop(&self.cx) {
+        if let Ok(true) =
+            self.boots.note(&highest, &self.throttle, self.cx.boot_ms(), Urgency::Throttled).or_stop(&self.cx)
+        {
             self.sync_soon();
         }
     }
@@ -387,7 +402,8 @@ impl<P: Platform> LeaseKeeper<P> {
         }
     }
 
-    /// Tells all nodes at once: if only some stopped following an equivocating leader, they would fall behind.
+    /// Sends a proof of equivocation to all nodes at once: if only some stopped following an equivocating leader, they
+    /// would fall behind.
     fn broadcast_proof(self: &Arc<Self>, proof: &Equivocation) {
         let question = Question { nonce: self.cx.new_nonce(), at_least: 0, seen: vec![proof.first, proof.second] };
         let call = encode(&WorkCall::Position(question));
@@ -405,7 +421,8 @@ impl<P: Platform> LeaseKeeper<P> {
         P::spawn(async move { drop(synced.await.or_stop(&cx)) });
     }
 
-    /// A relaxed staleness bound takes effect at the next start; until then this node polls more often than necessary.
+    /// Tightens this node's staleness bound if it holds a used version of the key. A relaxed bound takes effect at the
+    /// next start; until then this node polls more often than necessary.
     fn track_key(&self, key: &KeyRecord) -> Result<(), StoreFault> {
         if self.min_staleness_ms.load(Ordering::Relaxed) <= key.policy.max_staleness_ms.into() {
             return Ok(());

@@ -1,4 +1,5 @@
-//! Asks other nodes for signed positions at or beyond an entry, which prove that they have applied it (`docs/spec/fresh.md`).
+//! Asks other nodes for signed positions at or beyond an entry, which prove that they have applied it
+//! (`docs/spec/fresh.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -27,7 +28,8 @@ use crate::core::types::Platform;
 const REPLY_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How long this node may take to apply the entries that another one reports.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
-/// The shortest time between two polls, in milliseconds. They use a fifth of the questions that a peer answers.
+/// The shortest time between two polls, in milliseconds. Polls thus use at most a fifth of the questions that a peer
+/// answers.
 const POLL_INTERVAL_MS: u64 = 5_000 / limits::PEER_QUESTIONS as u64;
 /// A poll that has not brought a majority is repeated after this time.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -37,9 +39,9 @@ type Latest = BTreeMap<NodeId, SignedPosition>;
 /// The last poll of the voters.
 #[derive(Clone, Copy, Default)]
 struct Poll {
-    /// The index that it asked for.
+    /// The index that the poll asked for.
     index: u64,
-    /// The boot time at which it was sent.
+    /// The boot time at which the poll was sent.
     sent_ms: u64,
 }
 
@@ -48,13 +50,35 @@ pub(super) fn has_majority(sets: &[BTreeSet<NodeId>], has_confirmed: impl Fn(&No
     sets.iter().any(|voters| voters.iter().filter(|node| has_confirmed(node)).count() >= majority(voters.len()))
 }
 
+/// The condition under which signed positions prove that an entry was applied.
+struct Quorum<'a> {
+    /// The index of the entry.
+    index: u64,
+    /// The voter sets, of which any one must have a confirming majority.
+    sets: &'a [BTreeSet<NodeId>],
+    /// The voters whose positions do not count.
+    equivocators: BTreeSet<NodeId>,
+}
+
+impl Quorum<'_> {
+    fn counts(&self, SignedPosition { position, .. }: &SignedPosition) -> bool {
+        position.applied >= self.index && !self.equivocators.contains(&position.node)
+    }
+
+    fn is_reached(&self, latest: &Latest) -> bool {
+        has_majority(self.sets, |node| latest.get(node).is_some_and(|signed| self.counts(signed)))
+    }
+}
+
+/// Collects the voters' signed positions for barriers and for proofs of commits.
 pub(super) struct Positions<P: Platform> {
     cx: Arc<NodeContext<P>>,
     members: Arc<Members<P>>,
     peers: Arc<Peers<P>>,
     replica: Arc<Replica<P>>,
     lease: Arc<LeaseKeeper<P>>,
-    /// Each voter's highest position on this node's history. It confirms every earlier entry, so concurrent changes share polls.
+    /// Each voter's highest position on this node's history. It confirms every earlier entry, so concurrent changes
+    /// share polls.
     latest: watch::Sender<Latest>,
     poll: Mutex<Poll>,
 }
@@ -72,36 +96,35 @@ impl<P: Platform> Positions<P> {
         })
     }
 
-    /// The positions of a majority that has applied an entry, in any one of these voter sets; `None` after the barrier's timeout.
+    /// The positions of a majority that has applied an entry, in any one of these voter sets; `None` after the
+    /// barrier's timeout.
     pub(super) async fn of_majority(
         self: &Arc<Self>,
         index: u64,
         sets: &[BTreeSet<NodeId>],
     ) -> Option<Vec<SignedPosition>> {
-        let equivocators = self.lease.equivocators();
-        let confirms =
-            |signed: &SignedPosition| signed.position.applied >= index && !equivocators.contains(&signed.position.node);
-        let is_majority = |latest: &Latest| has_majority(sets, |node| latest.get(node).is_some_and(confirms));
-        let patience = self.cx.round_trips.extend(RETRY_DELAY, 2);
+        let quorum = Quorum { index, sets, equivocators: self.lease.equivocators() };
+        let retry_delay = self.cx.round_trips.extend(RETRY_DELAY, 2);
         let collect = async {
             let mut latest = self.latest.subscribe();
-            while !is_majority(&latest.borrow()) {
-                self.poll_voters(index, sets, patience).await;
-                let _ = P::timeout(patience, async { latest.wait_for(is_majority).await.is_ok() }).await;
+            while !quorum.is_reached(&latest.borrow()) {
+                self.poll_voters(index, sets, retry_delay).await;
+                let _ = P::timeout(retry_delay, async { latest.wait_for(|all| quorum.is_reached(all)).await.is_ok() })
+                    .await;
             }
-            self.latest.borrow().values().copied().filter(confirms).collect()
+            self.latest.borrow().values().copied().filter(|signed| quorum.counts(signed)).collect()
         };
         P::timeout(self.cx.round_trips.extend(Duration::from_millis(limits::BARRIER_MS), 2), collect).await.ok()
     }
 
-    /// Asks the voters for their positions, unless a poll that covers the index is younger than `patience`.
-    async fn poll_voters(self: &Arc<Self>, index: u64, sets: &[BTreeSet<NodeId>], patience: Duration) {
+    /// Asks the voters for their positions, unless a poll that covers the index is younger than `retry_delay`.
+    async fn poll_voters(self: &Arc<Self>, index: u64, sets: &[BTreeSet<NodeId>], retry_delay: Duration) {
         let index = loop {
             let pause_ms = {
                 let mut poll = lock(&self.poll);
                 let now_ms = self.cx.boot_ms();
                 let age_ms = now_ms.saturating_sub(poll.sent_ms);
-                if poll.index >= index && Duration::from_millis(age_ms) < patience {
+                if poll.index >= index && Duration::from_millis(age_ms) < retry_delay {
                     return;
                 }
                 if age_ms >= POLL_INTERVAL_MS {
@@ -147,7 +170,7 @@ impl<P: Platform> Positions<P> {
         (is_asked_for && signed.verifies(&self.current_or_former_key(node)?, &self.cx.cluster)).then_some(signed)
     }
 
-    /// Whether this node has the same root at that position. One on another history confirms nothing.
+    /// Whether this node's history has the same root at a signed position. A node on another history confirms nothing.
     pub(super) async fn is_on_own_history(&self, SignedPosition { position, .. }: &SignedPosition) -> bool {
         self.replica.wait_applied(position.applied, APPLY_TIMEOUT).await
             && history::root_at(&self.cx.tables(), position.applied).or_stop(&self.cx) == Ok(Some(position.head))

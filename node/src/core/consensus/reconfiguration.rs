@@ -27,7 +27,7 @@ use super::replica::Replica;
 use super::{misbehaved, raft_id};
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::lock;
-use crate::core::types::{Platform, Surroundings as _};
+use crate::core::types::{Environment as _, Platform};
 use crate::store::Store;
 
 /// How long one reconfiguration step may take before it is reconsidered.
@@ -69,7 +69,8 @@ impl<P: Platform> Reconfiguration<P> {
         })
     }
 
-    /// Signs membership changes as a previous voter or a member. They are synced first: a signer must not forget them.
+    /// Signs membership changes as a previous voter or a member. The store is synced first, so that this node cannot
+    /// lose a change that it has signed.
     pub(crate) async fn endorse_changes(&self) -> Result<(), Refusal> {
         let owed = links::owed_endorsements(&self.cx.tables(), self.cx.me).or_stop(&self.cx)?;
         if owed.is_empty() {
@@ -126,7 +127,7 @@ impl<P: Platform> Reconfiguration<P> {
             let Ok(WorkAnswer::Chain(links)) = answer else { break };
             let taken = followed.take_all(links).map_err(|error| {
                 tracing::error!(peer = %from, %error, "peer sent an invalid membership change");
-                misbehaved(format!("the links of node {from} do not hold: {error}"))
+                misbehaved(format!("node {from} sent invalid membership links: {error}"))
             })?;
             if taken == 0 {
                 break;
@@ -161,7 +162,7 @@ impl<P: Platform> Reconfiguration<P> {
         let wait = async {
             let mut applied = self.replica.watch_applied();
             while !links::is_proved(&self.cx.tables(), *version).or_stop(&self.cx)? {
-                applied.changed().await.map_err(|_| Refusal::new(ErrorCode::Unreachable, "the node stops"))?;
+                applied.changed().await.map_err(|_| Refusal::new(ErrorCode::Unreachable, "the node is stopping"))?;
             }
             Ok(())
         };
@@ -184,16 +185,16 @@ impl<P: Platform> Reconfiguration<P> {
         self.members.check_admission()?;
         let mut peers = next.peers();
         peers.remove(&self.cx.me);
-        self.cx.surroundings.override_addresses(&mut peers);
+        self.cx.env.override_addresses(&mut peers);
         self.peers.restrict_to(&peers);
         self.monitor.watch_only(peers.into_keys().collect());
         self.cx.wake.notify_one();
         Ok(())
     }
 
-    /// The barrier before Raft is reconfigured, after which departing voters cannot be asked any more. A majority of
-    /// the previous voters must have signed the change and, if they can in time, enough to end every lease that rests
-    /// on them.
+    /// Whether Raft may be reconfigured for a membership version, after which departing voters cannot be asked any
+    /// more. A majority of the previous voters must have signed the change and, if they can in time, enough to end
+    /// every lease that rests on them.
     fn is_barrier_passed(&self, version: u64) -> Result<bool, StoreFault> {
         let tables = self.cx.tables();
         if !links::is_proved(&tables, version)? {

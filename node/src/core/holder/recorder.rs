@@ -1,6 +1,7 @@
 //! Writes usage records and syncs them.
 //!
-//! A flush costs about as much CPU time as a signature share, so a busy node delays it briefly to commit records in groups.
+//! A flush costs about as much CPU time as a signature share, so a busy node delays it briefly to commit records in
+//! groups.
 
 use std::future::Future;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -26,7 +27,7 @@ use crate::core::consensus::Consensus;
 use crate::core::consensus::members::Members;
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::lock;
-use crate::core::types::{DISK_RESERVE_BYTES, Platform, Surroundings};
+use crate::core::types::{DISK_RESERVE_BYTES, Environment, Platform};
 use crate::store::Store;
 
 /// With this many signatures in flight, each queues for longer than a group commit delays it.
@@ -49,7 +50,7 @@ impl GroupCommit {
         F: Future<Output = Result<(), StoreFault>> + Send + 'static,
     {
         let mut next = lock(&self.0);
-        // One that has begun may have missed what was written since.
+        // A flush that has begun may have missed what was written since.
         if let Some((_, flush)) = next.as_ref().filter(|(begun, _)| !begun.load(Ordering::SeqCst)) {
             return flush.clone();
         }
@@ -90,11 +91,11 @@ impl<P: Platform> UsageRecorder<P> {
         Arc::new(Self { counter, cx, members, log, group: GroupCommit::default(), grants: AtomicU32::new(0) })
     }
 
-    /// What this node has left.
+    /// Reports this node's usage log size and limit, its free disk space, and any jump of its clock.
     pub(crate) fn capacity(&self) -> Capacity {
         let mut capacity = Capacity::default();
         (capacity.usage_log_bytes, capacity.usage_log_max_bytes) = self.log.fill();
-        capacity.disk_free_bytes = self.cx.surroundings.disk_free();
+        capacity.disk_free_bytes = self.cx.env.disk_free();
         capacity.clock_jump_ms = self.cx.clock.jump().map(|jump| jump.ahead_ms());
         capacity
     }
@@ -129,7 +130,8 @@ impl<P: Platform> UsageRecorder<P> {
         self.record(body, decision)?;
         match (decision.used, body.key) {
             (Some((key, _)), _) => self.counter.count(key, body.client, decision.now_ms, true),
-            // Every holder may refuse one request, and a request may name any id.
+            // Only the coordinator counts a refusal, as every holder may refuse the same request. Its key may not
+            // exist.
             (None, Some(key)) if decision.refused.is_some() && decision.coordinator == self.cx.me => {
                 // The log ignores a refused request that is replayed.
                 if size_before != Some(self.log.fill().0) && self.cx.key_record(&key).or_stop(&self.cx)?.is_some() {
@@ -142,7 +144,7 @@ impl<P: Platform> UsageRecorder<P> {
     }
 
     fn record(&self, body: &RequestBody<impl AsCommand>, decision: &Decision<'_>) -> Result<(), Refusal> {
-        match (decision.refused, self.cx.surroundings.disk_free() >= DISK_RESERVE_BYTES) {
+        match (decision.refused, self.cx.env.disk_free() >= DISK_RESERVE_BYTES) {
             (None, true) => self.sampled(|| self.log.add(body, decision)),
             (Some(_), true) => self.log.append(body, decision).or_stop(&self.cx)?,
             (Some(_), false) => Ok(()),
@@ -154,7 +156,7 @@ impl<P: Platform> UsageRecorder<P> {
         }
     }
 
-    /// Like [`Self::timed`], from a sample of the calls.
+    /// Runs `work`, and estimates the CPU time spent on the usage log from one call in [`GRANTS_PER_SAMPLE`].
     fn sampled<R>(&self, work: impl FnOnce() -> R) -> R {
         let count = self.grants.fetch_add(1, Ordering::Relaxed).wrapping_add(1);
         if count.is_multiple_of(GRANTS_PER_SAMPLE) { self.timed(GRANTS_PER_SAMPLE, work) } else { work() }
@@ -162,9 +164,9 @@ impl<P: Platform> UsageRecorder<P> {
 
     /// Counts the CPU time spent on the usage log, `weight` times.
     fn timed<R>(&self, weight: u32, work: impl FnOnce() -> R) -> R {
-        let begun = self.cx.surroundings.thread_time();
+        let begun = self.cx.env.thread_time();
         let done = work();
-        let took = self.cx.surroundings.thread_time().saturating_sub(begun).saturating_mul(weight);
+        let took = self.cx.env.thread_time().saturating_sub(begun).saturating_mul(weight);
         self.cx.counters.usage_ns.fetch_add(u64::try_from(took.as_nanos()).unwrap_or(0), Ordering::Relaxed);
         done
     }

@@ -12,7 +12,7 @@ use tokio::sync::{Notify, oneshot};
 use crate::core::context::NodeContext;
 use crate::core::holder::shares::ShareStore;
 use crate::core::lock;
-use crate::core::types::{Platform, Priority, Surroundings};
+use crate::core::types::{Environment, Platform, Priority};
 use crate::store::{Batch, Column, Store as _};
 
 /// The key slot that seals the material.
@@ -28,7 +28,8 @@ pub(in crate::core::holder::multiparty) struct PaillierStore<P: Platform> {
 }
 
 impl<P: Platform> PaillierStore<P> {
-    /// Material that does not open, as after a crash between its slot and its record, is made again.
+    /// Loads the stored material. If it cannot be unsealed, as after a crash between writing its slot and its record,
+    /// it is generated again.
     pub(super) fn open(cx: Arc<NodeContext<P>>, shares: Arc<ShareStore<P>>) -> Arc<Self> {
         let record = cx.store.get(Column::Private, &private::paillier()).ok().flatten();
         let material = record.and_then(|record| {
@@ -59,7 +60,8 @@ impl<P: Platform> PaillierStore<P> {
         matches!(Multiparty::in_force(KeySuite::EcdsaP256, &self.cx.tables()), Ok(Some(Multiparty::Dkls23(_))))
     }
 
-    /// Erases the material once the cluster has no use for it. The slot goes first, so the record marks unfinished work.
+    /// Erases the material once the cluster has no use for it. The slot goes first, so the record marks unfinished
+    /// work.
     pub(in crate::core::holder::multiparty) async fn erase_if_retired(&self) -> Result<(), String> {
         let _writing = self.writing.lock().await;
         let stored = self.cx.store.get(Column::Private, &private::paillier()).map_err(|fault| fault.to_string())?;
@@ -76,7 +78,7 @@ impl<P: Platform> PaillierStore<P> {
     }
 
     async fn write(&self) -> Result<(), String> {
-        let (key, sealed) = self.material().seal(&mut self.cx.surroundings.rng()).ok_or("encryption failed")?;
+        let (key, sealed) = self.material().seal(&mut self.cx.env.rng()).ok_or("encryption failed")?;
         let vault = self.shares.vault();
         vault.erase(SLOT)?;
         vault.synced().await?;
@@ -88,15 +90,16 @@ impl<P: Platform> PaillierStore<P> {
         self.cx.store.sync().await.map_err(|fault| fault.to_string())
     }
 
-    /// Searches for primes, one at a time, whenever this node gets or uses an ECDSA share and has none or only old ones.
+    /// Searches for primes, one at a time, whenever this node gets or uses an ECDSA share and has none or only old
+    /// ones.
     pub(in crate::core::holder::multiparty) async fn search(self: Arc<Self>) {
         loop {
             self.wake.notified().await;
             while !self.is_retired() && self.material().needs_prime(self.cx.now_ms()) {
                 let (found, prime) = oneshot::channel();
-                let surroundings = self.cx.surroundings.clone();
-                let search = move || drop(found.send(Prime::generate(&mut surroundings.rng())));
-                self.cx.surroundings.spawn_worker(Priority::Idle, Box::new(search));
+                let env = self.cx.env.clone();
+                let search = move || drop(found.send(Prime::generate(&mut env.rng())));
+                self.cx.env.spawn_worker(Priority::Idle, Box::new(search));
                 let Ok(prime) = prime.await else { break };
                 self.update(|material| material.add_prime(prime, self.cx.now_ms())).await;
                 tracing::info!("found a safe prime for ECDSA");

@@ -43,7 +43,7 @@ impl OldState {
         Position { node, boot: BootId { counter: u64::MAX, random: [1; 16] }, nonce, applied, head, membership: 0 }
     }
 
-    /// A request as if it had been ordered right after this state, and these, who do not know it, had confirmed that.
+    /// A request as if it had been committed right after this state, and these, who do not know it, had confirmed that.
     pub(crate) fn make_up(
         &self,
         genesis: &Genesis,
@@ -59,7 +59,7 @@ impl OldState {
             state::apply(&mut overlay, genesis, index, LogEntry::Normal(&entry)).map_err(|e| e.to_string())?;
         let writes = overlay.into_writes();
         let placed = Placed::of(&cluster, &tables, index, &entry, &applied.outcome, &writes);
-        let placed = placed.map_err(|e| e.to_string())?.ok_or("it takes no right away")?;
+        let placed = placed.map_err(|e| e.to_string())?.ok_or("the request withdraws no permission")?;
         write_to(&mut tables, writes);
         let sign = |(node, identity): (&NodeId, &Identity)| -> SignedPosition {
             self.place(*node, [0; 16], (index, applied.root)).sign(identity, &cluster)

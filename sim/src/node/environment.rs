@@ -49,7 +49,7 @@ pub(crate) enum Timer {
 pub(crate) enum Reply {
     Signed { signatures: Vec<[u8; 64]>, certificate: Box<KeyCertificate> },
     Created { certificate: Box<KeyCertificate>, report: Option<Box<Report>> },
-    Ordered { index: u64, outcome: Outcome, report: Option<Box<Report>> },
+    Committed { index: u64, outcome: Outcome, report: Option<Box<Report>> },
     Refused(Refusal),
 }
 
@@ -58,7 +58,7 @@ pub(crate) enum Reply {
 pub(crate) enum Seen {
     /// A share was stored.
     Staged { key: KeyId, version: KeyVersion, epoch: Epoch, share: [u8; 32] },
-    /// A payload is to be ordered: whether it follows what the node has applied.
+    /// A payload is to be committed: whether it follows what the node has applied.
     Promised(Result<(), Violation>),
     /// As a holder it decides that a request may be signed with a version, and gives commitments.
     Permitted(Box<Permitted>),
@@ -112,7 +112,7 @@ pub(crate) enum Out {
         to: NodeId,
         frame: Frame,
     },
-    /// A payload to be ordered, encoded.
+    /// A payload to be committed, encoded.
     Propose(Vec<u8>),
     Wake {
         after_ms: u64,
@@ -136,7 +136,7 @@ impl Verified {
     }
 }
 
-/// A node's surroundings while it handles one event.
+/// A node's environment while it handles one event.
 pub(crate) struct Env<'a> {
     /// The node's clock, milliseconds since 1970.
     pub(crate) now_ms: u64,
@@ -144,11 +144,11 @@ pub(crate) struct Env<'a> {
     pub(crate) boot_ms: u64,
     /// How long a slow disk takes, at most, milliseconds; 0 for a fast one.
     pub(crate) slow_ms: u64,
-    /// Whether its disk has room for nothing but what takes something away.
+    /// Whether its disk has room for nothing but withdrawals.
     pub(crate) full: bool,
     /// Syncs of a thousand that fail.
     pub(crate) sync_fails: u32,
-    /// Whether it helps to sign with what was taken away, as evil nodes do while a siege lasts.
+    /// Whether it helps to sign with what was withdrawn, as Byzantine nodes do while a siege lasts.
     pub(crate) treason: bool,
     /// Whether it leads.
     pub(crate) leads: bool,
