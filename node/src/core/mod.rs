@@ -344,7 +344,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Core<C, T, S, E> {
         self.policies_answer(request, 1).await
     }
 
-    /// The same, with the proposals that a client of this state version can decode.
+    /// Answers a read of policies, groups or proposals. Lists only the proposals that a client of the given state
+    /// version can decode.
     pub(crate) async fn policies_answer(
         &self,
         read: impl Into<Read<'_>>,
@@ -387,7 +388,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Core<C, T, S, E> {
         Ok(self.health(request, with_keys).await?.0)
     }
 
-    /// The same, with the health conditions that hold.
+    /// The node's status, and the health conditions that hold.
     pub(crate) async fn health(
         &self,
         request: &SignedRequest,

@@ -24,7 +24,7 @@ fn are_queued(column: Column, prefix: &[u8]) -> bool {
 }
 
 impl Queues {
-    /// Those that a store has.
+    /// Reads the queues from a store.
     pub(super) fn read(scan: impl Fn(&[u8]) -> Result<Vec<Pair>, StoreFault>) -> Result<Self, StoreFault> {
         let mut rows = Rows::new();
         for queue in QUEUES {

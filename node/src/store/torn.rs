@@ -76,7 +76,7 @@ impl TornTail {
     /// `verify` fails after that, the bytes are put back.
     ///
     /// # Errors
-    /// Those of `verify` and of the file system.
+    /// If `verify` or the file system fails.
     pub fn cut(&self, verify: impl FnOnce() -> Result<(), String>) -> Result<Vec<PathBuf>, String> {
         let kept = self.tails.iter().map(|tail| tail.keep(&self.store)).collect::<Result<_, _>>()?;
         let cut = self.tails.iter().try_for_each(|tail| tail.edit(|file| file.set_len(tail.offset)));

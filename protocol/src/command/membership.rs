@@ -8,7 +8,7 @@
 //! - [`Followed`]: the verified chain of memberships since genesis. [`JoinTicket`]: the links as a file, for a new
 //!   node.
 
-mod stewards;
+mod signers;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 pub(crate) mod tests;

@@ -68,7 +68,7 @@ impl Handler for Action {
             | Self::ListGroups { .. }
             | Self::CheckPolicy { .. }
             | Self::ReadEvents { .. }
-            | Self::Audit(_) => cx.not_ordered(),
+            | Self::Audit(_) => cx.refuse_as_read(),
         }?;
         policies::check_lockout_after(tables, cx)?;
         if let Change::Membership { version, .. } = &change {

@@ -174,7 +174,7 @@ impl Handler for CatalogCommand {
         let (name, change) = match self {
             Self::Change(name, change) => (name, Some(change)),
             Self::Remove(name) => (name, None),
-            Self::Show(_) | Self::List { .. } => return cx.not_ordered(),
+            Self::Show(_) | Self::List { .. } => return cx.refuse_as_read(),
         };
         let before = entry(tables, name)?;
         let must_exist = change.map_or(Some(true), |change| change.if_exists);

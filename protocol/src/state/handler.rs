@@ -44,7 +44,7 @@ impl<'a> Execution<'a> {
     }
 
     /// The refusal of a command that does not belong in the log, such as a read.
-    pub(crate) fn not_ordered<T>(&self) -> Result<T, Stop> {
+    pub(crate) fn refuse_as_read<T>(&self) -> Result<T, Stop> {
         refuse(
             ErrorCode::InvalidArgument,
             format!("`{}` cannot be committed to the log: it changes no replicated state", self.body().action.name()),

@@ -324,7 +324,7 @@ impl Handler for LeaseCommand {
                     recount(tables, mount, -1)?;
                 }
             }
-            Self::Show(..) | Self::List { .. } => return cx.not_ordered(),
+            Self::Show(..) | Self::List { .. } => return cx.refuse_as_read(),
         }
         Ok(Change::CredentialLease)
     }

@@ -189,7 +189,7 @@ fn page(tables: &impl Tables, cx: &Query<'_>, prefix: &str, after: &str) -> Resu
 
 impl Handler for MountCommand {
     fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
-        let Some((path, engine)) = self.changes() else { return cx.not_ordered() };
+        let Some((path, engine)) = self.changes() else { return cx.refuse_as_read() };
         let present: Option<Mount> = read(tables, &schema::mount(path))?;
         match (self, present) {
             // The request was authorised for its own engine only.
@@ -213,7 +213,7 @@ impl Handler for MountCommand {
                 add(tables, schema::mount_count(), -1)?;
             }
             (Self::Remove(..), None) => return refuse(ErrorCode::NotFound, format!("there is no mount `{path}`")),
-            (Self::List { .. }, _) => return cx.not_ordered(),
+            (Self::List { .. }, _) => return cx.refuse_as_read(),
         }
         Ok(Change::Mount)
     }

@@ -220,7 +220,7 @@ impl Handler for PkiCommand {
             PkiOperation::ShowKeys
             | PkiOperation::Show(_)
             | PkiOperation::List { .. }
-            | PkiOperation::CountExpiring { .. } => return cx.not_ordered(),
+            | PkiOperation::CountExpiring { .. } => return cx.refuse_as_read(),
         }
         Ok(Change::Mount)
     }

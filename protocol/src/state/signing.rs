@@ -31,7 +31,7 @@ impl Handler for SigningCommand {
                 tables.put(schema::ban_lift(node), &cx.index);
                 Ok(Change::BansLifted)
             }
-            Self::ShowEarlier => cx.not_ordered(),
+            Self::ShowEarlier => cx.refuse_as_read(),
         }
     }
 

@@ -10,7 +10,7 @@ mod envelopes;
 mod liar;
 mod member;
 mod prf_values;
-mod raft_door;
+mod raft_validation;
 mod rollback;
 mod spoiler;
 

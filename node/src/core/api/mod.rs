@@ -2,7 +2,7 @@
 
 pub(crate) mod admission;
 mod backups;
-mod orders;
+mod commits;
 mod peers;
 mod proposals;
 mod rate_limit;
@@ -14,7 +14,7 @@ mod tests;
 
 use self::admission::Admission;
 use self::backups::BackupQueries;
-use self::orders::Committer;
+use self::commits::Committer;
 use self::peers::PeerRouter;
 use self::reads::Reads;
 use super::audit::Audit;

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stalled_leader_is_shunned_temporarily() {
+    fn a_stalled_leader_is_excluded_temporarily() {
         let mut detector = StallDetector::default();
         let excluded = excluded_at(&mut detector, leader(1, 2), 500, &[]);
         assert_eq!(excluded, 500 + IDLE_LEADER_MS);

@@ -109,7 +109,7 @@ fn clock_skew(vitals: &Vitals) -> Option<Problem> {
 
 fn voters(vitals: &Vitals) -> Option<Problem> {
     (!vitals.are_voters_settled)
-        .then(|| Problem::new(Condition::VotersChanging, "a change of the voters is not through"))
+        .then(|| Problem::new(Condition::VotersChanging, "a change of the voters has not completed"))
 }
 
 fn secrets(vitals: &Vitals) -> Option<Problem> {

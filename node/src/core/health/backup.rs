@@ -36,7 +36,7 @@ pub(crate) struct BackupHealth {
     pub(super) staged: usize,
     /// The keys whose staged version has waited for too long.
     pub(super) overdue_staged: BTreeSet<Name>,
-    /// Those of `keys` that the backup service cannot write until its proposal is approved.
+    /// The keys among `keys` that the backup service cannot write until its proposal is approved.
     unapproved: BTreeMap<Name, AwaitedApproval>,
     /// When a pending change of the custodians takes effect.
     pub(super) custody_change_ms: Option<u64>,

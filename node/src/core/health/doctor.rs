@@ -145,7 +145,7 @@ pub(super) fn checks(vitals: &Vitals, probes: Vec<Check>) -> Vec<Check> {
     for problem in without_implied(&problems) {
         by_check.entry(problem.condition.spec().check).or_default().push(problem);
     }
-    // Those are listed with their codes.
+    // The causes of unreadiness are listed separately, with their codes.
     by_check.remove(READY);
     for (name, problems) in by_check {
         match checks.iter_mut().find(|check| check.name == name) {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use sha2::{Digest as _, Sha256, Sha512};
 
-use super::door::bad_signature;
+use super::validation::bad_signature;
 use super::{RequestSignature, SignatureRole, SignedRequest};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{ClusterId, Digest};

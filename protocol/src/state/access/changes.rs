@@ -191,7 +191,7 @@ impl Handler for ConfigCommand {
         match self {
             Self::Upload(piece) => upload(tables, cx, piece),
             Self::Apply(change) => apply(tables, cx, change),
-            Self::Show | Self::ShowKeys { .. } | Self::ShowPieces(_) => cx.not_ordered(),
+            Self::Show | Self::ShowKeys { .. } | Self::ShowPieces(_) => cx.refuse_as_read(),
         }
     }
 

@@ -200,7 +200,7 @@ impl Handler for ClientCommand {
             | Self::ListSuspended
             | Self::ListRemoved(_)
             | Self::Identify(_) => {
-                return cx.not_ordered();
+                return cx.refuse_as_read();
             }
         };
         policies::check_lockout_after(tables, cx)?;

@@ -107,7 +107,7 @@ impl Handler for EvaluateCommand {
         let &Execution { cluster, client, request, .. } = cx;
         let operation = match self {
             Self::Allow(operation) => operation,
-            Self::Run { .. } => return cx.not_ordered(),
+            Self::Run { .. } => return cx.refuse_as_read(),
         };
         let context = evaluation::Standing::of(tables, client, request.body(), cluster.time_ms)?;
         let (wanted, approvals) = context.consent_for(request, operation, cluster.time_ms)?;

@@ -110,7 +110,7 @@ impl Handler for GrantCommand {
         let cluster = cx.cluster;
         let (name, key, grant) = match self {
             Self::Add { name, key, grant } => (name, key, grant),
-            Self::List { .. } | Self::ListAll { .. } => return cx.not_ordered(),
+            Self::List { .. } | Self::ListAll { .. } => return cx.refuse_as_read(),
         };
         let client = clients::register(tables, cluster, name, key)?;
         let mut grants = Rights::of(tables, &client)?.data_grants;

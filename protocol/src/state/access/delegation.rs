@@ -324,7 +324,7 @@ impl Handler for DelegationCommand {
             | Delegation::FindRole(..)
             | Delegation::ShowToken(_)
             | Delegation::ShowEntity(_)
-            | Delegation::ListTokens(_) => return cx.not_ordered(),
+            | Delegation::ListTokens(_) => return cx.refuse_as_read(),
         }
         Ok(Change::Access { name: owner.clone() })
     }

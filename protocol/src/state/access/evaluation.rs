@@ -149,11 +149,11 @@ impl Standing {
             staging::check_successor(tables, &key, &version, time_ms)?;
         }
         if let Operation::ReadSecret { secret, as_current } = operation {
-            let (header, is_served) = secrets::header_to_read(tables, secret, *as_current, time_ms)?;
+            let (header, age) = secrets::header_to_read(tables, secret, *as_current, time_ms)?;
             if (header.key, header.version) != (key.id, version.number) {
                 return Err(secrets::conflict(&secret.path).into());
             }
-            if !is_served {
+            if age == secrets::VersionAge::Old {
                 cases.push(find_case(tables, client, body, "read old secret", time_ms)?);
             }
             stored = Some(header.item(BTreeMap::new()));

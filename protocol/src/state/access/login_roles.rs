@@ -275,7 +275,7 @@ impl Handler for LoginCommand {
                 }
                 client
             }
-            Self::ShowRole(_) | Self::ListRoles { .. } | Self::ShowSubjects(_) => return cx.not_ordered(),
+            Self::ShowRole(_) | Self::ListRoles { .. } | Self::ShowSubjects(_) => return cx.refuse_as_read(),
         };
         Ok(Change::Access { name: name.clone() })
     }

@@ -433,7 +433,7 @@ impl Handler for SessionCommand {
             (
                 Self::List { .. } | Self::ListAll(_) | Self::ShowOwn | Self::CheckOwn { .. } | Self::Authorise { .. },
                 _,
-            ) => cx.not_ordered(),
+            ) => cx.refuse_as_read(),
         }
     }
 

@@ -161,7 +161,7 @@ impl Handler for TenantCommand {
                 policies::check_lockout(tables, cx.cluster)?;
                 name
             }
-            Self::List => return cx.not_ordered(),
+            Self::List => return cx.refuse_as_read(),
         };
         Ok(Change::Access { name: name.clone() })
     }

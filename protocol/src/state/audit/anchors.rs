@@ -58,7 +58,7 @@ impl Handler for UsageCommand {
         let end = match self {
             Self::Trim(end) => end,
             Self::Read { .. } | Self::Summarise(_) | Self::Search { .. } | Self::Identify { .. } => {
-                return cx.not_ordered();
+                return cx.refuse_as_read();
             }
         };
         check_signed(tables, cluster, end)?;

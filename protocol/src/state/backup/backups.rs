@@ -240,7 +240,7 @@ impl Handler for BackupCommand {
             | Self::Deal { .. }
             | Self::Hold { .. }
             | Self::Snapshot { .. }
-            | Self::Attest(_) => cx.not_ordered(),
+            | Self::Attest(_) => cx.refuse_as_read(),
         }
     }
 

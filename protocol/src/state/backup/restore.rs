@@ -221,7 +221,7 @@ impl Handler for RestoreCommand {
                 steps::remove_done(tables, schema::RESTORE_STEPS)?;
             }
             Self::Show | Self::ShowSteps | Self::OneTimeKey { .. } | Self::Stage { .. } => {
-                return cx.not_ordered();
+                return cx.refuse_as_read();
             }
         }
         Ok(Change::RestoreAdvanced)

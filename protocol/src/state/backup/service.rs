@@ -131,9 +131,11 @@ impl Handler for ServiceCommand {
                 Some(change) => Ok(change),
                 None => refuse(ErrorCode::WrongState, format!("key `{name}` has no staged version")),
             },
-            Self::Poll { .. } | Self::Increment { .. } | Self::Attest { .. } | Self::Offers { .. } => cx.not_ordered(),
-            Self::ShowDealings(_) | Self::Show { .. } | Self::ShowKey | Self::ShowApproval => cx.not_ordered(),
-            Self::ExtendedIncrement { .. } | Self::ThirdFormatIncrement { .. } => cx.not_ordered(),
+            Self::Poll { .. } | Self::Increment { .. } | Self::Attest { .. } | Self::Offers { .. } => {
+                cx.refuse_as_read()
+            }
+            Self::ShowDealings(_) | Self::Show { .. } | Self::ShowKey | Self::ShowApproval => cx.refuse_as_read(),
+            Self::ExtendedIncrement { .. } | Self::ThirdFormatIncrement { .. } => cx.refuse_as_read(),
         }
     }
 

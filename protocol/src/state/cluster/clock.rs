@@ -247,7 +247,7 @@ impl Handler for TimeCommand {
         let &Execution { cluster, request, .. } = cx;
         let (time_ms, state_ms, sequence) = match *self {
             Self::Set { time_ms, state_ms, sequence } => (time_ms, state_ms, sequence),
-            Self::Show => return cx.not_ordered(),
+            Self::Show => return cx.refuse_as_read(),
         };
         // Nodes compare the validity period with their clocks.
         if request.check_time(time_ms).is_err() {

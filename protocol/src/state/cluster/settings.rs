@@ -30,7 +30,7 @@ impl Handler for SettingsCommand {
     fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
         let (enable, disable) = match self {
             Self::Change { enable, disable } => (enable, disable),
-            Self::Show => return cx.not_ordered(),
+            Self::Show => return cx.refuse_as_read(),
         };
         tables.put(schema::settings(), &(&(&enabled(tables)? | enable) - disable));
         if enable.contains(&Setting::BackupDataKeys) {

@@ -121,8 +121,10 @@ impl Handler for KeyCommand {
             Self::SetMinVersion(version) => set_min_version(tables, &data_key(tables, cx.body().key)?, version),
             Self::Reopen(version) => reopen(tables, cx.cluster, &data_key(tables, cx.body().key)?, version),
             // State version 2 checks the key first, and the history records which refusal that gives.
-            Self::ShowControls | Self::Attest { .. } => data_key(tables, cx.body().key).and_then(|_| cx.not_ordered()),
-            Self::ShowExposed => cx.not_ordered(),
+            Self::ShowControls | Self::Attest { .. } => {
+                data_key(tables, cx.body().key).and_then(|_| cx.refuse_as_read())
+            }
+            Self::ShowExposed => cx.refuse_as_read(),
         }
     }
 

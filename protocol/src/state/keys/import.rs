@@ -204,7 +204,7 @@ impl Handler for ImportCommand {
                 let key = key_of(tables, cx.body().key)?;
                 cancel(tables, cx.cluster, &key.id, *version)
             }
-            Self::Show(_) | Self::Offer(_) | Self::Deliver { .. } => cx.not_ordered(),
+            Self::Show(_) | Self::Offer(_) | Self::Deliver { .. } => cx.refuse_as_read(),
         }
     }
 

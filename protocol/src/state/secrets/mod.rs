@@ -208,13 +208,22 @@ pub(crate) fn key_facts(
     present.map_or_else(|| KeyFacts::named(tables, &default_key(tables, path)?), Ok)
 }
 
-/// The header of a version that is to be read, and whether it is served to every reader at this time.
+/// Whether a version of a secret is one that every reader gets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum VersionAge {
+    /// The version is current, or within its grace period.
+    Served,
+    /// Reading the version also takes `read old secret`.
+    Old,
+}
+
+/// The header of a version that is to be read, and the version's age at this time.
 pub(crate) fn header_to_read(
     tables: &impl Tables,
     secret: &SecretId,
     as_current: bool,
     time_ms: u64,
-) -> Result<(Header, bool), Stop> {
+) -> Result<(Header, VersionAge), Stop> {
     let record = existing(tables, &secret.path)?;
     if record.generation != secret.generation || (as_current && record.current != secret.version) {
         return Err(conflict(&secret.path).into());
@@ -222,7 +231,8 @@ pub(crate) fn header_to_read(
     record.check_enabled(secret.version)?;
     metadata::check_unexpired(tables, secret, time_ms)?;
     super::leases::check_confirmed(tables, &secret.path)?;
-    Ok((value(tables, &secret.path, secret.version)?.header, record.is_served(secret.version, time_ms)))
+    let age = if record.is_served(secret.version, time_ms) { VersionAge::Served } else { VersionAge::Old };
+    Ok((value(tables, &secret.path, secret.version)?.header, age))
 }
 
 /// The next time after `time_ms` at which a secret's access changes without an entry: a grace period begins or ends, a
@@ -297,7 +307,7 @@ impl Handler for SecretCommand {
             | Self::ListFolder { .. }
             | Self::Fetch { .. }
             | Self::FetchWithDetails(_)
-            | Self::Prepare { .. } => cx.not_ordered(),
+            | Self::Prepare { .. } => cx.refuse_as_read(),
         }?;
         self.path().map_or(Ok(()), |path| leases::check_connection_kept(tables, path))?;
         Ok(Change::Secret)

@@ -15,7 +15,7 @@ use symbolon_tests::hostile::Hostile;
 use symbolon_tests::{Cli, Cluster, PATIENCE, Random, Raw, assert_signs, now_ms, public_key, sign_body, wait_until};
 
 use super::node;
-use super::raft_door::raft_door;
+use super::raft_validation::raft_validation;
 
 /// The nodes that run while a hostile program uses the identity of the third.
 pub(crate) const HONEST: [u16; 2] = [1, 2];
@@ -147,7 +147,7 @@ fn a_hostile_member_gets_no_share_and_no_say() {
     reused_requests(&scene);
     bent_packages(&scene);
     scene.still_works();
-    raft_door(&scene);
+    raft_validation(&scene);
     the_good_request_passes(&scene);
     a_request_id_in_flight(&scene);
     other_payloads(&scene);

@@ -21,7 +21,7 @@ impl Handler for ApprovalCommand {
             Self::PlanReplacement(replacement) => {
                 replacements::check(tables, replacement).map(|()| Change::ReplacementPlanned)
             }
-            Self::ListDetails => cx.not_ordered(),
+            Self::ListDetails => cx.refuse_as_read(),
         }
     }
 

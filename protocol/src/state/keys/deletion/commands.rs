@@ -54,7 +54,7 @@ impl Handler for DeletionCommand {
                 }
                 return Ok(Change::DeletionRules { key: key.id });
             }
-            Self::Show => return cx.not_ordered(),
+            Self::Show => return cx.refuse_as_read(),
         };
         Ok(Change::KeyStates { key: key.id, versions })
     }

@@ -21,13 +21,13 @@ fn unelected(append: Bytes) -> RaftCall {
     RaftCall::Append(append, Grants::new())
 }
 
-/// Nothing of this passes the door, and the cluster goes on.
-pub(crate) fn raft_door(scene: &Attacked) {
+/// Nothing of this passes validation, and the cluster goes on.
+pub(crate) fn raft_validation(scene: &Attacked) {
     let me = u64::from(STOLEN);
     let status = scene.cluster.status().unwrap();
     let last =
         status["nodes"].as_array().unwrap().iter().filter_map(|one| one["applied_index"].as_u64()).max().unwrap();
-    // Ahead of every term that elections on this machine can have reached, and well within what the door lets pass.
+    // Ahead of every term that elections on this machine can have reached, and well within what validation accepts.
     let term = 500;
     let far = 2 * symbolon_tests::now_ms();
     let tail = (term, last + 1_000);
@@ -49,7 +49,7 @@ pub(crate) fn raft_door(scene: &Attacked) {
             RaftCall::PreVote(vote(0, me, None)),
         ] {
             let answer = ask(call);
-            assert!(matches!(answer, RaftAnswer::Raft(_)), "the door is shut: {answer:?}");
+            assert!(matches!(answer, RaftAnswer::Raft(_)), "the message was refused: {answer:?}");
         }
 
         for other in &others {
