@@ -6,7 +6,7 @@
 //! | Layer | Responsibility |
 //! |---|---|
 //! | `context` | Identity, store, clocks, counters |
-//! | `conditions` | The table of health conditions |
+//! | [`conditions`] | The table of health conditions |
 //! | `consensus` | Raft, membership, leases, barriers, snapshots |
 //! | `holder` | Sealed shares, the usage log, signing, evaluation |
 //! | `dealing` | DKG, resharing, healing, erasure |
@@ -24,7 +24,7 @@ pub mod audit;
 mod backup;
 mod clock;
 mod components;
-mod conditions;
+pub mod conditions;
 pub(crate) mod consensus;
 mod context;
 mod dealing;
@@ -69,7 +69,7 @@ use symbolon_protocol::wire::Bytes;
 pub use self::api::admission::{Freshness, Read};
 use self::api::reads::{OperationPage, Page};
 use self::components::Components;
-use self::consensus::barrier::Ordered;
+use self::consensus::barrier::CommitReply;
 use self::consensus::boots::Arrival;
 use self::holder::coordinator::{Signed, SigningCoordinator};
 pub use self::holder::evaluation::Evaluated;
@@ -78,7 +78,7 @@ pub use self::holder::evaluation::envelopes::{Collected, Served};
 pub use self::holder::multiparty::Signatures;
 pub use self::parts::Parts;
 pub use self::paths::*;
-use self::types::{Lane, NodeTypes, Surroundings, Transport};
+use self::types::{Environment, Lane, NodeTypes, Transport};
 use crate::metrics::Counters;
 use crate::store::{AnyTables, Store};
 
@@ -94,15 +94,15 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 ///
 /// Methods that take a [`SignedRequest`] verify and authorise it first. After a store fault, any method may return
 /// `storage_failed`, and [`Core::failed`] completes.
-pub struct Core<C: NodeTypes, T: Transport, S: Store, E: Surroundings>(Arc<Components<(C, T, S, E)>>);
+pub struct Core<C: NodeTypes, T: Transport, S: Store, E: Environment>(Arc<Components<(C, T, S, E)>>);
 
-impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Clone for Core<C, T, S, E> {
+impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Clone for Core<C, T, S, E> {
     fn clone(&self) -> Self {
         Self(Arc::clone(&self.0))
     }
 }
 
-impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
+impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Core<C, T, S, E> {
     /// Starts Raft and the background tasks. Peers are answered once [`Core::answer_peer`] is served.
     ///
     /// # Errors
@@ -179,7 +179,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
 
     /// A source of random bytes.
     pub fn random(&self) -> E::Rng {
-        self.0.cx.surroundings.rng()
+        self.0.cx.env.rng()
     }
 
     /// The replicated tables.
@@ -238,8 +238,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     }
 
     /// Commits a client's request, and waits for the key or the barrier that it brings about.
-    pub async fn order_request(&self, request: SignedRequest) -> Result<Ordered, Refusal> {
-        self.0.api.orders.submit(request).await.map_err(|refusal| self.0.consensus.replica.explain(refusal))
+    pub async fn commit_request(&self, request: SignedRequest) -> Result<CommitReply, Refusal> {
+        self.0.api.committer.submit(request).await.map_err(|refusal| self.0.consensus.replica.explain(refusal))
     }
 
     /// Coordinates a client's signing request.
@@ -344,7 +344,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         self.policies_answer(request, 1).await
     }
 
-    /// The same, with the proposals that a client of this state version can decode.
+    /// Answers a read of policies, groups or proposals. Lists only the proposals that a client of the given state
+    /// version can decode.
     pub(crate) async fn policies_answer(
         &self,
         read: impl Into<Read<'_>>,
@@ -387,7 +388,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         Ok(self.health(request, with_keys).await?.0)
     }
 
-    /// The same, with the health conditions that hold.
+    /// The node's status, and the health conditions that hold.
     pub(crate) async fn health(
         &self,
         request: &SignedRequest,

@@ -1,5 +1,5 @@
-//! Answering the peers. Each has one live stream on each lane: a newer one takes the place of the one before, which may have
-//! died unseen.
+//! Serves the peers' calls. Each peer has one live stream on each lane: a new stream replaces the previous one, which
+//! may have died unnoticed.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -22,20 +22,20 @@ use crate::core::consensus::boots::Arrival;
 use crate::core::lock;
 use crate::core::types::Lane;
 
-/// So many bytes of an answer that is not sent yet take the room of a call.
-const ROOM_BYTES: usize = 16 * 1024;
-/// Frames that wait for a slow peer.
+/// An unsent answer holds one more of its peer's permits for each multiple of this size.
+const BYTES_PER_PERMIT: usize = 16 * 1024;
+/// The most frames that are queued for a slow peer.
 const FRAMES: usize = 4;
 
-/// An answer, with the room that it takes until it is sent.
+/// An answer, with the permits that it holds until it is sent.
 type Answered = (Item, OwnedSemaphorePermit);
 
-/// Whoever answers calls of peers.
+/// The handler of the peers' calls.
 pub trait Answering: Clone + Send + Sync + 'static {
-    /// A peer opened a stream and says which boot it is.
+    /// Checks the boot that a peer presents when it opens a stream.
     ///
     /// # Errors
-    /// [`Refusal`] when its store is older than what this node saw of it.
+    /// [`Refusal`] when the peer's store is older than one that it presented before.
     fn greet(&self, from: NodeId, arrival: Arrival) -> impl Future<Output = Result<(), Refusal>> + Send;
 
     /// The runtime on which a call is answered.
@@ -43,11 +43,11 @@ pub trait Answering: Clone + Send + Sync + 'static {
         Handle::current()
     }
 
-    /// Answers a call.
+    /// Answers one encoded call from an authenticated peer.
     fn answer(&self, from: NodeId, lane: Lane, call: Vec<u8>) -> impl Future<Output = Vec<u8>> + Send;
 }
 
-/// The peer service.
+/// The gRPC service that peers call.
 pub struct PeerService<A> {
     peers: Peers,
     cluster: ClusterId,
@@ -57,7 +57,7 @@ pub struct PeerService<A> {
 }
 
 impl<A: Answering> PeerService<A> {
-    /// The service, ready to be served.
+    /// Creates the service, with its limits on message size.
     pub fn server(peers: Peers, cluster: ClusterId, arrival: Arrival, answering: A) -> PeerServer<Self> {
         PeerServer::new(Self { peers, cluster, arrival, answering, live: Live::default() })
             .max_decoding_message_size(FRAME_BYTES)
@@ -66,8 +66,9 @@ impl<A: Answering> PeerService<A> {
 
     fn caller<T>(&self, request: &Request<T>) -> Result<NodeId, Status> {
         let key = request.extensions().get::<PeerInfo>().and_then(|info| info.peer);
-        key.and_then(|key| self.peers.with(&key))
-            .ok_or_else(|| to_status(&Refusal::new(ErrorCode::PermissionDenied, "no member of the cluster")))
+        key.and_then(|key| self.peers.with(&key)).ok_or_else(|| {
+            to_status(&Refusal::new(ErrorCode::PermissionDenied, "the caller is not a member of the cluster"))
+        })
     }
 
     async fn open(&self, request: Request<Streaming<Frame>>, lane: Lane) -> Result<Response<Frames>, Status> {
@@ -75,15 +76,17 @@ impl<A: Answering> PeerService<A> {
         let mut calls = request.into_inner();
         let first = calls.message().await?;
         let theirs = first.and_then(|frame| frame.hello);
-        let theirs = theirs.ok_or_else(|| to_status(&Refusal::new(ErrorCode::PeerMisbehaved, "no hello")))?;
+        let theirs = theirs.ok_or_else(|| {
+            to_status(&Refusal::new(ErrorCode::PeerMisbehaved, "the stream did not begin with a hello"))
+        })?;
         let arrival = check_hello(&self.cluster, &theirs).map_err(|refusal| to_status(&refusal))?;
         self.answering.greet(from, arrival).await.map_err(|refusal| to_status(&refusal))?;
         let (frames, outgoing) = mpsc::channel(FRAMES);
         let greeting = Frame { hello: Some(hello(&self.cluster, self.arrival)), items: Vec::new() };
         // The channel has room: nobody else has it yet.
         let _ = frames.try_send(Ok(greeting));
-        let (room, replaced) = self.live.begin(from, lane);
-        let serving = Serving { answering: self.answering.clone(), peers: self.peers.clone(), from, lane, room };
+        let (permits, replaced) = self.live.begin(from, lane);
+        let serving = Serving { answering: self.answering.clone(), peers: self.peers.clone(), from, lane, permits };
         tokio::spawn(serving.run(calls, frames, replaced));
         Ok(Response::new(Box::pin(ReceiverStream::new(outgoing)) as Frames))
     }
@@ -104,12 +107,12 @@ impl<A: Answering> Peer for PeerService<A> {
     }
 }
 
-/// What is open of one peer on one lane.
+/// The live stream of one peer on one lane.
 struct Open {
-    /// Dropped when a newer stream takes the place of this one, which ends it.
+    /// Dropped when a newer stream replaces this one, which ends it.
     _stream: oneshot::Sender<()>,
-    /// Room for calls: that of the peer, so that a new stream brings none.
-    room: Arc<Semaphore>,
+    /// The permits for open calls. They outlive the stream, so that a peer gains none by opening a new one.
+    permits: Arc<Semaphore>,
 }
 
 /// The live stream of each peer on each lane.
@@ -117,28 +120,29 @@ struct Open {
 struct Live(Mutex<BTreeMap<(NodeId, Lane), Open>>);
 
 impl Live {
-    /// Begins a stream and ends the one before. Gives room for calls, and what completes when this stream is replaced.
+    /// Registers a stream and ends its predecessor. Returns the peer's permits, and a future that completes when this
+    /// stream is replaced.
     fn begin(&self, from: NodeId, lane: Lane) -> (Arc<Semaphore>, oneshot::Receiver<()>) {
         let (stream, replaced) = oneshot::channel();
         let mut live = lock(&self.0);
-        let room = live.get(&(from, lane)).map(|open| Arc::clone(&open.room));
-        let room = room.unwrap_or_else(|| Arc::new(Semaphore::new(CALLS_OPEN)));
-        live.insert((from, lane), Open { _stream: stream, room: Arc::clone(&room) });
-        (room, replaced)
+        let permits = live.get(&(from, lane)).map(|open| Arc::clone(&open.permits));
+        let permits = permits.unwrap_or_else(|| Arc::new(Semaphore::new(CALLS_OPEN)));
+        live.insert((from, lane), Open { _stream: stream, permits: Arc::clone(&permits) });
+        (permits, replaced)
     }
 }
 
-/// One stream of a peer.
+/// The task that serves one stream of a peer.
 struct Serving<A> {
     answering: A,
     peers: Peers,
     from: NodeId,
     lane: Lane,
-    room: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 impl<A: Answering> Serving<A> {
-    /// Serves until the stream ends or is replaced, or the peer is none any more.
+    /// Serves until the stream ends or is replaced, or the peer leaves the cluster.
     async fn run(
         self,
         calls: Streaming<Frame>,
@@ -150,7 +154,7 @@ impl<A: Answering> Serving<A> {
         let sender = sending.abort_handle();
         let served = async {
             self.answer_all(calls, answers).await;
-            // What was asked before the peer stopped asking is still answered.
+            // Calls that arrived before the peer closed its side are still answered.
             let _ = sending.await;
         };
         tokio::select! {
@@ -174,17 +178,17 @@ impl<A: Answering> Serving<A> {
             }
             for item in frame.items {
                 // A peer that asks faster than this node answers waits here, on its own stream.
-                let Ok(mut permit) = Arc::clone(&self.room).acquire_owned().await else { return };
+                let Ok(mut permit) = Arc::clone(&self.permits).acquire_owned().await else { return };
                 let answering = self.answering.clone();
                 let answers = answers.clone();
                 let from = self.from;
                 let lane = self.lane;
-                let room = Arc::clone(&self.room);
+                let permits = Arc::clone(&self.permits);
                 self.answering.runtime_for(lane, &item.payload).spawn(async move {
                     let payload = answering.answer(from, lane, item.payload.to_vec()).await;
-                    // Who asks for much and does not read it gets no more: else it could fill the memory of this node.
-                    let more = u32::try_from(payload.len() / ROOM_BYTES).unwrap_or(u32::MAX);
-                    let Ok(more) = room.try_acquire_many_owned(more) else { return };
+                    // Drop the answer if the peer has too many unread ones, or it could fill this node's memory.
+                    let more = u32::try_from(payload.len() / BYTES_PER_PERMIT).unwrap_or(u32::MAX);
+                    let Ok(more) = permits.try_acquire_many_owned(more) else { return };
                     permit.merge(more);
                     let _ = answers.send((Item { call: item.call, payload: payload.into() }, permit)).await;
                 });
@@ -199,18 +203,18 @@ async fn send_answers(mut ready: mpsc::Receiver<Answered>, frames: mpsc::Sender<
     while ready.recv_many(&mut group, ITEMS_PER_FRAME).await > 0 {
         let mut frame = Frame { hello: None, items: Vec::new() };
         let mut bytes = 0;
-        let mut room = Vec::with_capacity(group.len());
+        let mut held = Vec::with_capacity(group.len());
         for (item, permit) in group.drain(..) {
             if bytes + item.payload.len() > symbolon_protocol::limits::PEER_ITEM_BYTES && !frame.items.is_empty() {
                 if frames.send(Ok(std::mem::take(&mut frame))).await.is_err() {
                     return;
                 }
                 bytes = 0;
-                room.clear();
+                held.clear();
             }
             bytes += item.payload.len();
             frame.items.push(item);
-            room.push(permit);
+            held.push(permit);
         }
         if frames.send(Ok(frame)).await.is_err() {
             return;

@@ -35,9 +35,9 @@ crate::wire_struct!(Record { plan, confirmations, attestations, certificate });
 pub struct Anchor {
     /// The request that closed the ceremony with that digest.
     pub request: SignedRequest,
-    /// Its outcome.
+    /// The outcome of the closing request.
     pub outcome: Outcome,
-    /// Signed positions of voters whose history includes it.
+    /// Signed positions of voters whose history includes the closing request.
     pub report: Report,
 }
 crate::wire_struct!(Anchor { request, outcome, report });
@@ -47,9 +47,10 @@ crate::wire_struct!(Anchor { request, outcome, report });
 pub struct Facts {
     /// Name of the key.
     pub name: Name,
-    /// Its id, and that of the ceremony.
+    /// The key's id, which also identifies the ceremony.
     pub key: KeyId,
-    /// Its public key; of other suites than Ed25519, the 32 bytes that identify it. The certificate has the whole.
+    /// The public key; for suites other than Ed25519, only the 32 bytes that identify it. The certificate has the whole
+    /// key.
     pub public_key: [u8; 32],
     /// The check value that the participants compared.
     pub check: Digest,
@@ -57,7 +58,7 @@ pub struct Facts {
     pub plan: RosterPlan,
     /// The participants, and the release that the holders run.
     pub ceremony: KeyCeremony,
-    /// The participant that planned it.
+    /// The participant that planned the ceremony.
     pub planned_by: PublicKey,
 }
 
@@ -65,7 +66,7 @@ pub struct Facts {
 fn verify_recorded(cluster: &ClusterId, spoken: &Spoken, what: &str) -> Result<VerifiedRequest<Command>, String> {
     let verified =
         spoken.request.verify_command(cluster).and_then(|good| good.check_time(spoken.time_ms).map(|()| good));
-    verified.map_err(|refusal| format!("{what} does not hold: {}", refusal.message))
+    verified.map_err(|refusal| format!("{what} is invalid: {}", refusal.message))
 }
 
 impl Record {
@@ -86,10 +87,10 @@ impl Record {
         let Some(Action::CreateKey { name, plan: roster, ceremony: Some(ceremony), .. }) =
             plan.body().action.as_action()
         else {
-            return Err("the plan is no request for a key before witnesses".to_owned());
+            return Err("the plan is not a request to create a key with a ceremony".to_owned());
         };
         if !ceremony.has(&planned_by) {
-            return Err("the plan was signed by nobody who takes part".to_owned());
+            return Err("the plan was not signed by a participant".to_owned());
         }
         let key = plan.key_id();
         self.check_certificate(followed, name, &key, roster)?;
@@ -103,7 +104,8 @@ impl Record {
         Ok(Facts { name, key, public_key, check, plan, ceremony, planned_by })
     }
 
-    /// The key's id is derived from the plan, so a holder that certified the key also accepted the plan.
+    /// Checks that the certificate is valid and is for the planned key. The key's id is derived from the plan, so a
+    /// holder that certified the key also accepted the plan.
     fn check_certificate(
         &self,
         followed: &Followed,
@@ -156,7 +158,7 @@ impl Record {
             return Err("not every holder was attested, or somebody else was".to_owned());
         }
         for (node, spoken) in &self.attestations {
-            let what = format!("what was said of node {node}");
+            let what = format!("the attestation of node {node}");
             let request = verify_recorded(cluster, spoken, &what)?;
             let body = request.body();
             let release = ceremony.release.clone();
@@ -165,7 +167,7 @@ impl Record {
                 || body.key != Some(*key)
                 || !ceremony.answers(&body.client, *node)
             {
-                return Err(format!("{what} is another check value or release, or said by somebody else"));
+                return Err(format!("{what} names another check value or release, or was signed by somebody else"));
             }
         }
         Ok(())
@@ -187,7 +189,7 @@ impl Anchor {
             return Err("the anchor is that of another record, or by somebody else".to_owned());
         }
         if self.outcome != (Outcome::CeremonyClosed { key, record: *record }) {
-            return Err("the anchor has another outcome than that it was taken".to_owned());
+            return Err("the anchor's outcome does not show that the ceremony was closed with this record".to_owned());
         }
         let claim = Claim::Request(&self.request, &self.outcome, self.report.index);
         let checked = self.report.check(&Expected { cluster, followed, claim });

@@ -25,7 +25,7 @@ use crate::model::secret::{SecretPath, SecretRules};
 use crate::model::settings::Setting;
 use crate::state::counters::{add, counter};
 
-/// Mounts on one page. It holds all that have the same first segment.
+/// The number of mounts on one page: enough for all mounts that have the same first path segment.
 const PAGE: usize = limits::MOUNTS_OF_TENANT + 1;
 
 /// The answer to [`MountCommand::List`].
@@ -34,11 +34,11 @@ const PAGE: usize = limits::MOUNTS_OF_TENANT + 1;
 pub struct MountPage {
     /// The mounts, by path.
     pub mounts: Vec<Mount>,
-    /// Whether more follow the last one.
+    /// Whether more mounts follow this page.
     pub has_more: bool,
     /// Whether the setting `strict-mounts` is enabled.
     pub is_strict: bool,
-    /// Whether the prefix is the name of a tenant.
+    /// Whether the requested prefix is the name of a tenant.
     pub is_tenant: bool,
 }
 crate::wire_struct!(MountPage { mounts, has_more, is_strict, is_tenant });
@@ -132,7 +132,8 @@ pub(crate) fn store(tables: &mut Transaction<'_>, mount: &Mount) -> Result<(), S
     Ok(())
 }
 
-/// What a mount still holds that is not deleted, in a word.
+/// What a mount still holds, such as "secrets" or "keys", for the refusal to remove it. `None` if it holds nothing in
+/// use.
 fn contents(tables: &impl Tables, mount: &Mount) -> Result<Option<&'static str>, StoreFault> {
     let has = |table: &[u8], prefix: &str, is_live: &dyn Fn(&[u8]) -> Result<bool, StoreFault>| {
         let prefix = [table, prefix.as_bytes()].concat();
@@ -151,7 +152,8 @@ fn contents(tables: &impl Tables, mount: &Mount) -> Result<Option<&'static str>,
     })
 }
 
-/// The requester's rights were checked against the key as it is now, so it must exist.
+/// Checks that a mount's new signing key exists. The requester's rights were checked against the key as it is now, not
+/// against one that is created later.
 pub(super) fn check_authority(tables: &impl Tables, name: &Name) -> Result<(), Stop> {
     match records::key_named(tables, name)? {
         Some(key) if key.current.is_some() && !key.id.purpose().protects_data() => Ok(()),
@@ -169,10 +171,13 @@ fn page(tables: &impl Tables, cx: &Query<'_>, prefix: &str, after: &str) -> Resu
     let own = Rights::of(tables, cx.client)?.tenant().map(|tenant| format!("{tenant}/")).unwrap_or_default();
     let row = |path: &str| [schema::MOUNTS, path.as_bytes()].concat();
     let may_know = format!("{prefix}/").starts_with(&own);
-    let found = match (prefix.starts_with(&own), own.starts_with(prefix)) {
-        (true, _) => tables.scan(&row(prefix), &row(after), PAGE)?,
-        (false, true) => tables.scan(&row(&own), &row(after), PAGE)?,
-        (false, false) => Vec::new(),
+    // A tenant's client sees only the mounts below `own`, whatever prefix it asks for.
+    let found = if prefix.starts_with(&own) {
+        tables.scan(&row(prefix), &row(after), PAGE)?
+    } else if own.starts_with(prefix) {
+        tables.scan(&row(&own), &row(after), PAGE)?
+    } else {
+        Vec::new()
     };
     Ok(MountPage {
         has_more: found.len() == PAGE,
@@ -184,7 +189,7 @@ fn page(tables: &impl Tables, cx: &Query<'_>, prefix: &str, after: &str) -> Resu
 
 impl Handler for MountCommand {
     fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
-        let Some((path, engine)) = self.changes() else { return cx.not_ordered() };
+        let Some((path, engine)) = self.changes() else { return cx.refuse_as_read() };
         let present: Option<Mount> = read(tables, &schema::mount(path))?;
         match (self, present) {
             // The request was authorised for its own engine only.
@@ -208,7 +213,7 @@ impl Handler for MountCommand {
                 add(tables, schema::mount_count(), -1)?;
             }
             (Self::Remove(..), None) => return refuse(ErrorCode::NotFound, format!("there is no mount `{path}`")),
-            (Self::List { .. }, _) => return cx.not_ordered(),
+            (Self::List { .. }, _) => return cx.refuse_as_read(),
         }
         Ok(Change::Mount)
     }

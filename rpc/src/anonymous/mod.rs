@@ -24,11 +24,11 @@ use tonic::Status;
 
 pub use self::meter::{Meter, Metered};
 
-/// Anonymous connections of one listener.
+/// The most anonymous connections on one listener.
 pub const CONNECTIONS: usize = 512;
-/// What each of them may use, bytes: enough for a greeting and a few small requests.
+/// The bytes that each anonymous connection may use: enough for a greeting and a few small requests.
 pub const ALLOWANCE_BYTES: usize = 128 << 10;
-/// What they may use together beyond their allowances, bytes.
+/// The bytes that a listener's anonymous connections may use together beyond their allowances.
 pub const SHARED_BYTES: usize = 64 << 20;
 /// The charge for an open call: its headers, task and codec buffers.
 const CALL_BYTES: usize = 32 << 10;
@@ -41,7 +41,7 @@ pub(crate) struct Budget(Mutex<Ledger>);
 #[derive(Debug, Default)]
 struct Ledger {
     max_connections: usize,
-    /// In the order of arrival.
+    /// The connections' accounts, in the order of arrival.
     entries: BTreeMap<u64, Entry>,
     next: u64,
     /// The sum of all entries' excess.
@@ -98,7 +98,7 @@ impl Budget {
     }
 
     /// Opens the account of a new connection.
-    pub(crate) fn open(self: &Arc<Self>, source: IpAddr) -> (Account, Standing) {
+    pub(crate) fn open(self: &Arc<Self>, source: IpAddr) -> (Account, Admission) {
         let (verdict, pending) = oneshot::channel();
         let mut ledger = self.lock();
         if ledger.entries.len() >= ledger.max_connections {
@@ -108,7 +108,7 @@ impl Budget {
         ledger.next += 1;
         ledger.entries.insert(id, Entry { source, bytes: 0, verdict });
         let open = Open { budget: Arc::clone(self), id, authenticated: AtomicBool::new(false) };
-        (Account(Some(Arc::new(open))), Standing::Anonymous(pending))
+        (Account(Some(Arc::new(open))), Admission::Anonymous(pending))
     }
 
     fn lock(&self) -> MutexGuard<'_, Ledger> {
@@ -200,16 +200,16 @@ impl From<Evicted> for Status {
     }
 }
 
-/// How the socket learns that it is to close.
+/// Whether a connection is anonymous, admitted or evicted. Its socket polls this to learn that it must close.
 #[derive(Debug)]
-pub(crate) enum Standing {
+pub(crate) enum Admission {
     Anonymous(oneshot::Receiver<()>),
     Admitted,
     Evicted,
 }
 
-impl Standing {
-    /// Wakes the task on eviction, even if the socket is idle or blocked.
+impl Admission {
+    /// Fails if the connection was evicted. The task is woken on eviction, even if the socket is idle or blocked.
     pub(crate) fn check(&mut self, cx: &mut Context<'_>) -> Result<(), Evicted> {
         if let Self::Anonymous(pending) = self
             && let Poll::Ready(verdict) = Pin::new(pending).poll(cx)
@@ -227,13 +227,13 @@ mod tests {
 
     use super::*;
 
-    fn open(budget: &Arc<Budget>, source: u8) -> (Account, Standing) {
+    fn open(budget: &Arc<Budget>, source: u8) -> (Account, Admission) {
         budget.open(IpAddr::from([192, 0, 2, source]))
     }
 
-    fn still_open(connections: &mut [(Account, Standing)]) -> Vec<bool> {
+    fn still_open(connections: &mut [(Account, Admission)]) -> Vec<bool> {
         let mut cx = Context::from_waker(Waker::noop());
-        connections.iter_mut().map(|(_, standing)| standing.check(&mut cx).is_ok()).collect()
+        connections.iter_mut().map(|(_, admission)| admission.check(&mut cx).is_ok()).collect()
     }
 
     #[test]
@@ -262,12 +262,12 @@ mod tests {
     #[test]
     fn calls_are_refunded_and_authenticated_connections_are_free() {
         let budget = Budget::new(1);
-        let (account, standing) = open(&budget, 1);
+        let (account, admission) = open(&budget, 1);
         for _ in 0..2 * SHARED_BYTES / CALL_BYTES {
             account.open_call().unwrap();
         }
         account.authenticate();
         account.charge(2 * SHARED_BYTES).unwrap();
-        assert_eq!(still_open(&mut [(account, standing), open(&budget, 1)]), [true, true]);
+        assert_eq!(still_open(&mut [(account, admission), open(&budget, 1)]), [true, true]);
     }
 }

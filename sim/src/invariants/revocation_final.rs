@@ -1,5 +1,6 @@
-//! What was taken away is gone, in true time: once a client accepted that as enforced against crashes or liars, and no more lie
-//! than that allows for, no honest holder decides for a request with it and no share of one leaves, on any side of any partition.
+//! What was withdrawn is gone, in true time: once a client accepted that as enforced against crashes or Byzantine
+//! nodes, and no more lie than that allows for, no honest holder decides for a request with it and no share of one
+//! leaves, on any side of any partition.
 //!
 //! That is more than that no later request is signed: a signature needs a share of an honest holder.
 
@@ -26,7 +27,7 @@ pub(super) struct Gone {
 
 impl Gone {
     /// An entry may give something back.
-    pub(super) fn ordered(&mut self, index: u64, outcome: &Outcome) {
+    pub(super) fn on_commit(&mut self, index: u64, outcome: &Outcome) {
         let Outcome::KeyChanged { key, versions } = outcome else { return };
         for (version, _) in versions.iter().filter(|(_, state)| *state == KeyState::Active) {
             self.versions.remove(&(*key, *version));
@@ -70,7 +71,7 @@ impl Gone {
         if !of_client && !rotated && !self.versions.contains(&(*key, *version)) {
             return Ok(());
         }
-        let what = if of_client { "a client that is removed" } else { "a version that was taken away" };
+        let what = if of_client { "a client that is removed" } else { "a version that was withdrawn" };
         Err(safety(REVOCATION_FINAL, format!("node {node} contributed for {what}: key {key}, version {version}")))
     }
 }

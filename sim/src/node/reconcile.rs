@@ -99,7 +99,7 @@ impl Node {
         if let Some(payload) = payload_of(entry) {
             let digest = payload_digest(&payload);
             self.proposals.remove(&digest);
-            for ticket in self.orders.remove(&digest).unwrap_or_default() {
+            for ticket in self.awaiting_commit.remove(&digest).unwrap_or_default() {
                 self.answer_ordered(env, ticket, index, &payload, outcome)?;
             }
         }
@@ -119,10 +119,10 @@ impl Node {
             Outcome::Refused(refusal) => env.reply(ticket, Reply::Refused(refusal.clone())),
             Outcome::Generating { key, version } => drop(self.waiting.insert(ticket, (*key, *version))),
             outcome => match decode(payload)? {
-                Payload::Request(request) if takes_away(&request) => {
+                Payload::Request(request) if is_withdrawal(&request) => {
                     self.enforce(env, ticket, index, &request, outcome.clone())?;
                 }
-                _ => env.reply(ticket, Reply::Ordered { index, outcome: outcome.clone(), report: None }),
+                _ => env.reply(ticket, Reply::Committed { index, outcome: outcome.clone(), report: None }),
             },
         }
         Ok(())
@@ -215,8 +215,8 @@ impl Node {
     }
 }
 
-/// Whether a request takes a right away.
-fn takes_away(request: &SignedRequest) -> bool {
+/// Whether a request withdraws a permission.
+fn is_withdrawal(request: &SignedRequest) -> bool {
     decode::<RequestBody>(&request.body.0).is_ok_and(|body| body.action.takes_away())
 }
 

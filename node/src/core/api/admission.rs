@@ -35,18 +35,18 @@ pub enum Freshness {
     Any,
     /// The node answers only once it has caught up with the leader.
     Current {
-        /// The newest entry that the client has seen proved: its index, and the hash of its leaf. The node must have it too,
-        /// whatever the leader says.
+        /// The index and leaf hash of the newest entry that a majority has proved to the client. The node must have it
+        /// too, whatever the leader says.
         proved: Option<(u64, Digest)>,
     },
 }
 
-/// A request that only reads.
+/// A read-only request, with the freshness that its client requires.
 #[derive(Debug, Clone, Copy)]
 pub struct Read<'a> {
-    /// The request.
+    /// The client's signed request.
     pub request: &'a SignedRequest,
-    /// How current its answer must be.
+    /// How current the answer must be.
     pub freshness: Freshness,
 }
 
@@ -60,7 +60,7 @@ impl<'a> From<&'a SignedRequest> for Read<'a> {
 pub(super) struct Admitted {
     pub(super) request: VerifiedRequest<Command>,
     pub(super) client: ClientRecord,
-    /// For a read: the index that this node had applied once it had caught up. None if it could not catch up.
+    /// For a read, the applied index after this node caught up with the leader; `None` if it could not catch up.
     pub(super) index: Option<u64>,
 }
 
@@ -70,11 +70,30 @@ impl Admitted {
     }
 }
 
-/// The refusal of a read by a node that could not catch up first.
+/// Whether a repeated request, whose outcome is already recorded, may take another log entry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Repeat {
+    /// The client is still authorised, so the request may be proposed again.
+    MayPropose,
+    /// The client is no longer authorised, and is only told the recorded outcome.
+    OutcomeOnly,
+}
+
+/// Checks that a request arrived through the kind of call that serves its action.
+fn check_path(verified: &VerifiedRequest<Command>, path: Path) -> Result<(), Refusal> {
+    if verified.body().action.path() == path {
+        return Ok(());
+    }
+    let message = format!("`{}` cannot be sent through this call", verified.body().action.name());
+    Err(Refusal::new(ErrorCode::InvalidArgument, message))
+}
+
+/// Marks the refusal of a read as coming from a node that could not catch up first.
 pub(super) fn marked_stale(refusal: Refusal) -> Refusal {
     refusal.with(STALE, Detail::Number(1))
 }
 
+/// Decides whether a client's request may be answered or proposed, and enforces each client's rate of proposals.
 pub(crate) struct Admission<P: Platform> {
     cx: Arc<NodeContext<P>>,
     replica: Arc<Replica<P>>,
@@ -97,22 +116,19 @@ impl<P: Platform> Admission<P> {
         freshness: Freshness,
     ) -> Result<Admitted, Refusal> {
         let verified = request.verify_command(&self.cx.cluster)?;
-        if verified.body().action.path() != path {
-            let message = format!("`{}` does not go this way", verified.body().action.name());
-            return Err(Refusal::new(ErrorCode::InvalidArgument, message));
-        }
-        self.cx.check_time(&verified).map_err(|refusal| self.replica.explain(refusal))?;
-        // Otherwise a withdrawal that the log is bound to refuse would be announced, and suspend the key meanwhile.
-        if path == Path::Ordered && !is_correction(&self.cx.tables(), verified.body()).or_stop(&self.cx)? {
-            let state_ms = self.replica.clocks()?.state_ms.max(verified.body().not_before_ms);
-            verified.check_time(state_ms)?;
-        }
+        check_path(&verified, path)?;
+        self.check_validity_period(&verified, path)?;
         let stale = match self.cx.client(&verified)? {
             Some(_) => path == Path::Read && !self.replica.catch_up_for_read(CATCH_UP_TIMEOUT).await,
             None => !self.replica.catch_up_for_unknown_client(CATCH_UP_TIMEOUT).await,
         };
         if let Freshness::Current { proved } = freshness {
-            self.check_current(stale, proved).map_err(marked_stale)?;
+            if stale {
+                return Err(marked_stale(self.not_caught_up()));
+            }
+            if let Some((index, leaf)) = proved {
+                self.check_has_entry(index, leaf).map_err(marked_stale)?;
+            }
         }
         let index = self.replica.applied_index().filter(|_| path == Path::Read && !stale);
         let Some(client) = self.cx.client(&verified)? else {
@@ -132,20 +148,33 @@ impl<P: Platform> Admission<P> {
         Ok(Admitted { request: verified, client, index })
     }
 
-    fn check_current(&self, stale: bool, proved: Option<(u64, Digest)>) -> Result<(), Refusal> {
-        let not_fresh = |message: String| Err(Refusal::new(ErrorCode::NotFresh, message));
-        match proved {
-            _ if stale && self.replica.live_leader().is_none() => Err(self.replica.no_quorum()),
-            _ if stale => not_fresh("this node could not catch up with the leader".to_owned()),
-            Some((index, leaf))
-                if read(&self.cx.tables(), &schema::tree(0, index)).or_stop(&self.cx)? != Some(leaf) =>
-            {
-                not_fresh(format!(
-                    "this node's history lacks entry {index}, which a majority has proved to this client"
-                ))
-            }
-            _ => Ok(()),
+    /// Checks a request's validity period against this node's clock and, if it is to be committed, against state time.
+    fn check_validity_period(&self, verified: &VerifiedRequest<Command>, path: Path) -> Result<(), Refusal> {
+        self.cx.check_time(verified).map_err(|refusal| self.replica.explain(refusal))?;
+        // Otherwise a withdrawal that the log is bound to refuse would be announced, and suspend the key meanwhile.
+        if path == Path::Ordered && !is_correction(&self.cx.tables(), verified.body()).or_stop(&self.cx)? {
+            let state_ms = self.replica.clocks()?.state_ms.max(verified.body().not_before_ms);
+            verified.check_time(state_ms)?;
         }
+        Ok(())
+    }
+
+    /// The refusal of a read that needs current state, by a node that could not catch up.
+    fn not_caught_up(&self) -> Refusal {
+        match self.replica.live_leader() {
+            None => self.replica.no_quorum(),
+            Some(_) => Refusal::new(ErrorCode::NotFresh, "this node could not catch up with the leader"),
+        }
+    }
+
+    /// Checks that the local history has an entry which a majority has proved to the client. A Byzantine leader could
+    /// otherwise hide that entry from this node.
+    fn check_has_entry(&self, index: u64, leaf: Digest) -> Result<(), Refusal> {
+        if read(&self.cx.tables(), &schema::tree(0, index)).or_stop(&self.cx)? == Some(leaf) {
+            return Ok(());
+        }
+        let message = format!("this node's history lacks entry {index}, which a majority has proved to this client");
+        Err(Refusal::new(ErrorCode::NotFresh, message))
     }
 
     /// Keeps unauthorised requests out of the permanent log, and records their refusal in the usage log instead. `from`
@@ -176,16 +205,16 @@ impl<P: Platform> Admission<P> {
         self.charge(verified)
     }
 
-    /// Admits a request that has its outcome, and returns whether it may take another log entry. Its client may have lost
-    /// its permission meanwhile, and is still told the outcome.
+    /// Admits a repeated request whose outcome is already recorded. Its client may have lost its permission meanwhile,
+    /// and is still told the outcome.
     pub(super) fn admit_repeat(
         &self,
         request: &SignedRequest,
         verified: &VerifiedRequest<Command>,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<Repeat, Refusal> {
         self.cx.check_time(verified)?;
         self.charge(verified)?;
-        Ok(self.check_proposal(request, verified).is_ok())
+        Ok(if self.check_proposal(request, verified).is_ok() { Repeat::MayPropose } else { Repeat::OutcomeOnly })
     }
 
     fn charge(&self, verified: &VerifiedRequest<Command>) -> Result<(), Refusal> {
@@ -208,8 +237,8 @@ impl<P: Platform> Admission<P> {
     fn check_proposal(&self, request: &SignedRequest, verified: &VerifiedRequest<Command>) -> Result<(), Refusal> {
         let client = self.cx.client(verified)?.ok_or_else(|| unknown_client(verified))?;
         self.authorise(&client, verified)?;
-        // Any user of a key may request approvals without a permission to change anything, so only what can be approved is
-        // proposed. A request that was applied before already has its outcome and changes nothing.
+        // Any user of a key may request approvals without a permission to change anything, so only what can be approved
+        // is proposed. A request that was applied before already has its outcome and changes nothing.
         if verified.body().action.plans_use() && self.recorded_outcome(verified)?.is_none() {
             self.replica.dry_run(&Payload::Request(request.clone()))?;
         }

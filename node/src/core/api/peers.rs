@@ -92,7 +92,8 @@ impl<P: Platform> PeerRouter<P> {
                 Ok(())
             }
             Err(BootRefused::Refused(refusal)) => {
-                // The refusals of a quarantined peer would outlast its readmission.
+                // A quarantined peer's refused boots are not noted: it would look duplicated even after its
+                // readmission.
                 if boots.quarantined(&[from]).or_stop(&self.cx)?.is_empty() {
                     self.peers.sightings.refused(from, self.cx.boot_ms());
                 }
@@ -102,7 +103,7 @@ impl<P: Platform> PeerRouter<P> {
         }
     }
 
-    /// Answers a call. `from` was authenticated by the transport.
+    /// Answers a peer's call on either lane. `from` was authenticated by the transport.
     pub(crate) async fn answer_peer(&self, from: NodeId, lane: Lane, call: Vec<u8>) -> Vec<u8> {
         // Calls that prove the peer faulty are charged extra, as they cost more to check than to send: an honest
         // peer forwards no badly signed request, and an honest leader has its votes. Other refusals prove nothing,
@@ -128,7 +129,10 @@ impl<P: Platform> PeerRouter<P> {
 
     async fn answer_raft(&self, from: NodeId, call: &[u8]) -> Result<RaftAnswer, Refusal> {
         if !self.members.is_admitted() {
-            return Err(Refusal::new(ErrorCode::Quarantined, "this store has no start certificate: it takes no part"));
+            return Err(Refusal::new(
+                ErrorCode::Quarantined,
+                "this store has no start certificate: it does not take part in Raft",
+            ));
         }
         self.peers.check_not_rolled_back(from)?;
         lock(&self.limiter).charge((from, Lane::Raft), self.cx.boot_ms(), limits::PEER_CALLS)?;
@@ -176,7 +180,7 @@ impl<P: Platform> PeerRouter<P> {
             }
             PeerCall::Tick => {
                 charge(limits::PEER_CALLS)?;
-                Box::pin(self.evaluations.ticker.order()).await.map(|()| encode(&WorkAnswer::Taken))
+                Box::pin(self.evaluations.ticker.propose()).await.map(|()| encode(&WorkAnswer::Taken))
             }
             _ => Err(Refusal::new(ErrorCode::Unsupported, "this node does not answer such a call")),
         }
@@ -190,7 +194,7 @@ impl<P: Platform> PeerRouter<P> {
             WorkCall::Start(start) => self.bootstrap.accept_certificate(&start).await.map(|_| WorkAnswer::Taken),
             WorkCall::StartCertificate => match self.members.start_certificate().or_stop(&self.cx)? {
                 Some(certificate) => Ok(WorkAnswer::Start(certificate)),
-                None => Err(Refusal::new(ErrorCode::NotFound, "no certificate is known here")),
+                None => Err(Refusal::new(ErrorCode::NotFound, "this node has no start certificate")),
             },
             WorkCall::Propose(payload) => {
                 Box::pin(self.proposals.check(from, &payload)).await?;
@@ -199,14 +203,14 @@ impl<P: Platform> PeerRouter<P> {
             }
             WorkCall::ReadIndex => Ok(WorkAnswer::ReadIndex(self.replica.read_index().await?)),
             WorkCall::Generate(_) if size > MAX_DKG_CALL_BYTES => {
-                Err(Refusal::new(ErrorCode::TooLarge, "a message of a generation is larger than any can be"))
+                Err(Refusal::new(ErrorCode::TooLarge, "a key generation message exceeds the size limit"))
             }
             WorkCall::Generate(message) => {
                 self.attempts.deliver(Message::generate(from, message));
                 Ok(WorkAnswer::Taken)
             }
             WorkCall::Subshare(_) if size > MAX_SUBSHARE_CALL_BYTES => {
-                Err(Refusal::new(ErrorCode::TooLarge, "a subshare is larger than any can be"))
+                Err(Refusal::new(ErrorCode::TooLarge, "a subshare exceeds the size limit"))
             }
             WorkCall::Subshare(message) => {
                 self.attempts.deliver(Message::subshare(from, message));
@@ -227,7 +231,7 @@ impl<P: Platform> PeerRouter<P> {
                 Err(Refusal::new(ErrorCode::Quarantined, "this node takes no part in the cluster"))
             }
             WorkCall::Position(question) => Ok(WorkAnswer::Position(self.lease.answer_position(from, question).await?)),
-            WorkCall::Withdrawn(request) => self.lease.withhold(&request).map(|_| WorkAnswer::Taken),
+            WorkCall::Withdrawn(request) => self.lease.suspend(&request).map(|_| WorkAnswer::Taken),
             WorkCall::Cosign(note) => Ok(WorkAnswer::Cosigned(self.notary.cosign(&note).await?.to_string())),
             WorkCall::Records(begin, end) => Ok(WorkAnswer::Records(self.maintenance.records_for(begin, end)?)),
         }

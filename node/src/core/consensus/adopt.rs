@@ -32,7 +32,7 @@ use crate::core::types::{Committed, EntryBytes, RaftEntry, RaftLogId};
 use crate::store::{AnyTables, Batch, Column, Store};
 
 const PAGE: usize = 256;
-const DAMAGED: &str = "this is no history of a node, or the file is damaged: make it again";
+const DAMAGED: &str = "this is not a node's history file, or it is damaged: export it again";
 
 /// The first frame of a history file.
 struct Preamble {
@@ -41,14 +41,15 @@ struct Preamble {
     entries: u64,
     /// How many of the entries the node had applied.
     applied: u64,
-    /// How many of them it had purged from its Raft log.
+    /// How many of the entries the node had purged from its Raft log.
     cut: u64,
 }
 symbolon_protocol::wire_struct!(Preamble { cluster, node, entries, applied, cut });
 
 /// The record of a node's last adoption.
 pub(super) struct Adoption {
-    /// The number of entries for which it may have signed another history. It signs no position until it has more.
+    /// The number of entries for which the node may have signed another history. It signs no position until it has
+    /// more.
     pub(super) signed_entries: u64,
     /// The digest of the file being adopted, until the adoption completes.
     pub(super) unfinished: Option<Digest>,
@@ -73,9 +74,9 @@ impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the history of this node and that of node {} differ from entry {} on", self.node, self.index)?;
         if self.dropped.is_empty() {
-            return f.write_str("; nothing that was asked for is only in that of this node");
+            return f.write_str("; adopting the other history would undo no request");
         }
-        f.write_str(". Only in that of this node are:")?;
+        f.write_str(". Only this node's history has:")?;
         self.dropped.iter().try_for_each(|request| write!(f, "\n  {request}"))
     }
 }
@@ -203,9 +204,10 @@ impl<R: Read + Seek> HistoryReader<R> {
         from.seek(SeekFrom::Start(0)).map_err(text)?;
         let mut digest = Sha256::new();
         let preamble = read_frame(&mut from, &mut digest)?;
-        let preamble: Preamble = decode(&preamble).map_err(|error| format!("this is no history of a node: {error}"))?;
+        let preamble: Preamble =
+            decode(&preamble).map_err(|error| format!("this is not a node's history file: {error}"))?;
         if preamble.cut > preamble.applied || preamble.applied > preamble.entries {
-            return Err(format!("{DAMAGED}: it says that more was applied, or cut off, than there is"));
+            return Err(format!("{DAMAGED}: it claims more applied or purged entries than it has"));
         }
         if preamble.cluster != genesis.cluster_id() {
             return Err(format!("it is a history of cluster {}, this is {}", preamble.cluster, genesis.cluster_id()));
@@ -219,7 +221,7 @@ impl<R: Read + Seek> HistoryReader<R> {
         }
         let entry: RaftEntry = unpack(&read_frame(&mut self.from, &mut self.digest)?).map_err(text)?;
         if entry.log_id.index != self.next {
-            return Err(format!("{DAMAGED}: entry {} stands in the place of {}", entry.log_id.index, self.next));
+            return Err(format!("{DAMAGED}: found entry {} where {} was expected", entry.log_id.index, self.next));
         }
         self.next += 1;
         Ok(Some(entry))
@@ -301,24 +303,26 @@ fn examine<S: Store>(
     Ok((Difference { node, index, dropped }, digest))
 }
 
-/// Raft trusts its own log: an unreachable term or a membership without its nodes would crash it. An unapplied
-/// membership is refused too, because its authorisation cannot be checked.
+/// Checks an entry of a history file. Raft trusts its own log: an impossibly high term or a membership without its
+/// nodes would crash it. An unapplied membership is refused too, because its authorisation cannot be checked.
 fn check_entry(entry: &RaftEntry, applied: u64, term: &mut u64, latest: u64) -> Result<(), String> {
     let entry_term = entry.log_id.committed_leader_id().term;
-    let is_complete = |membership: &Membership<u64, EmptyNode>| {
-        let nodes: BTreeSet<u64> = membership.nodes().map(|(id, _)| *id).collect();
-        membership.voter_ids().all(|id| nodes.contains(&id)) && membership.voter_ids().next().is_some()
-    };
     let fits = match &entry.payload {
         EntryPayload::Membership(membership) => is_complete(membership) && entry.log_id.index < applied,
         _ => true,
     };
     // Purged entries have term 0.
     if !fits || entry_term > latest || (entry_term > 0 && entry_term < *term) {
-        return Err(format!("entry {} cannot stand there: take the history of another node", entry.log_id.index));
+        return Err(format!("entry {} is invalid there: take the history of another node", entry.log_id.index));
     }
     *term = entry_term.max(*term);
     Ok(())
+}
+
+/// Whether a Raft membership has at least one voter, and lists every voter among its nodes.
+fn is_complete(membership: &Membership<u64, EmptyNode>) -> bool {
+    let nodes: BTreeSet<u64> = membership.nodes().map(|(id, _)| *id).collect();
+    membership.voter_ids().all(|id| nodes.contains(&id)) && membership.voter_ids().next().is_some()
 }
 
 /// Whether the local log extends one that ends at `last`. Other nodes may rely on those entries.
@@ -382,8 +386,9 @@ fn dropped<S: Store>(
 /// Returns `None` if it completed an interrupted adoption.
 ///
 /// # Errors
-/// As for [`compare`]. After a store failure, the node cannot start until this is repeated with the same file. If the
-/// history gives Raft unauthorised voters, it cannot start until it has adopted another one.
+/// Adoption is unsafe or unnecessary, or the file or the store cannot be read. After a store failure, the node cannot
+/// start until this is repeated with the same file. If the history gives Raft unauthorised voters, it cannot start
+/// until it has adopted another one.
 pub async fn adopt<S: Store>(
     store: &S,
     genesis: &Arc<Genesis>,
@@ -422,7 +427,7 @@ pub async fn adopt<S: Store>(
     unsigned.map_or(Ok(difference), |index| {
         Err(format!(
             "entry {index} of the history that was taken over gives Raft voters for whom no administrator signed: \
-             whoever made the file lies. This node does not start before it has taken over the history of another one"
+             the file is forged. This node will not start until it has adopted the history of another node"
         ))
     })
 }

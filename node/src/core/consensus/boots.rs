@@ -21,17 +21,17 @@ pub use super::lineage::Lineage;
 use crate::core::lock;
 use crate::store::{Batch, Column, Store};
 
-/// The minimum interval between stored positions of a peer, unless one is urgent.
+/// The minimum interval between stored positions of a peer, unless a barrier needs one stored at once.
 const RECORD_INTERVAL_MS: u64 = 1_000;
 
 /// What a node presents when a stream opens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Arrival {
-    /// Its current boot.
+    /// The node's current boot.
     pub boot: BootId,
-    /// The number of entries that it had applied at that boot.
+    /// The number of entries that the node had applied when that boot began.
     pub entries: u64,
-    /// The earlier boots of its store.
+    /// The earlier boots of the node's store.
     pub lineage: Lineage,
 }
 
@@ -48,22 +48,36 @@ impl Arrival {
 /// A peer's signed position. Peers sign only durable positions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct PeerPosition {
-    /// The boot in which it was signed.
+    /// The counter of the boot in which the position was signed.
     counter: u64,
     entries: u64,
 }
 symbolon_protocol::wire_struct!(PeerPosition { counter, entries });
+
+/// How soon a peer's newer position must be stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Urgency {
+    /// At once, because a barrier relies on the position.
+    Immediate,
+    /// At most once per [`RECORD_INTERVAL_MS`].
+    Throttled,
+}
+
+/// Whether `boot` is older than `seen`, or reuses its counter with other random bytes.
+fn is_rollback(boot: BootId, seen: BootId) -> bool {
+    boot.counter <= seen.counter && boot != seen
+}
 
 /// The last stored position of each peer, and when it was stored.
 #[derive(Debug, Default)]
 pub(super) struct PositionThrottle(Mutex<BTreeMap<NodeId, (u64, u64)>>);
 
 impl PositionThrottle {
-    fn is_due(&self, node: NodeId, entries: u64, now: u64, urgent: bool) -> bool {
+    fn is_due(&self, node: NodeId, entries: u64, now: u64, urgency: Urgency) -> bool {
         let mut last = lock(&self.0);
-        let known = last.get(&node);
-        let due = known
-            .is_none_or(|(noted, at)| entries > *noted && (urgent || now.saturating_sub(*at) >= RECORD_INTERVAL_MS));
+        let due = last.get(&node).is_none_or(|(noted, at)| {
+            entries > *noted && (urgency == Urgency::Immediate || now.saturating_sub(*at) >= RECORD_INTERVAL_MS)
+        });
         if due {
             last.insert(node, (entries, now));
         }
@@ -114,7 +128,7 @@ impl<S: Store> PeerBoots<S> {
         Self { store }
     }
 
-    /// Those of `peers` that are quarantined.
+    /// Returns the nodes among `peers` that this node has quarantined.
     pub fn quarantined(&self, peers: &[NodeId]) -> Result<Vec<NodeId>, StoreFault> {
         let mut list = Vec::new();
         for peer in peers {
@@ -135,11 +149,12 @@ impl<S: Store> PeerBoots<S> {
         &self,
         position: &Position,
         throttle: &PositionThrottle,
-        (now, urgent): (u64, bool),
+        now: u64,
+        urgency: Urgency,
     ) -> Result<bool, StoreFault> {
         let peer = position.node;
         let entries = position.applied.saturating_add(1);
-        if !throttle.is_due(peer, entries, now, urgent)
+        if !throttle.is_due(peer, entries, now, urgency)
             || self.position(peer)?.is_some_and(|stored| stored.entries >= entries)
         {
             return Ok(false);
@@ -161,7 +176,8 @@ impl<S: Store> PeerBoots<S> {
         self.check_boot(peer, arrival, before).await
     }
 
-    /// Quarantines a peer that lacks entries which it had acknowledged. This is permanent: its accepted store is at fault.
+    /// Quarantines a peer that lacks entries which it had acknowledged. This is permanent: its accepted store is at
+    /// fault.
     pub(super) async fn quarantine(&self, peer: NodeId) -> Result<(), StoreFault> {
         let Some(known) = self.known(peer)? else { return Ok(()) };
         if !known.quarantined {
@@ -178,7 +194,12 @@ impl<S: Store> PeerBoots<S> {
         self.store.read(Column::Private, &schema::peer_position(peer))
     }
 
-    /// `refused` is the boot that caused a quarantine which need not be permanent.
+    /// The boot for which a peer was quarantined, unless the quarantine is permanent.
+    fn refused_boot(&self, peer: NodeId) -> Result<Option<BootId>, StoreFault> {
+        self.store.read(Column::Private, &schema::refused_boot(peer))
+    }
+
+    /// Durably stores a peer's record. `refused` is the boot that caused a quarantine which need not be permanent.
     async fn save(&self, peer: NodeId, boot: PeerBoot, refused: Option<BootId>) -> Result<(), StoreFault> {
         let mut batch = Batch::default();
         batch.put(Column::Private, schema::peer_boot(peer), encode(&boot));
@@ -196,23 +217,24 @@ impl<S: Store> PeerBoots<S> {
         Ok(self.position(peer)?.is_some_and(lost) || arrival.lineage.contradicts(highest))
     }
 
-    /// Ends the quarantine of a peer that has restarted with the store of its last accepted boot, and with all that it signed
-    /// for. An older copy lacks that boot, and an image taken during it left too few entries.
+    /// Ends the quarantine of a peer that has restarted with the store of its last accepted boot, and with every entry
+    /// that it signed a position for. An older copy lacks that boot, and a disk image taken during that boot has too
+    /// few entries.
     ///
-    /// Other voters may have committed entries with the copy. `catch_up` must fetch those first, or this node and the peer
-    /// could form a majority without them.
+    /// Other voters may have committed entries with the copy. `catch_up` must fetch those first, or this node and the
+    /// peer could form a majority without them.
     pub(crate) async fn readmit(
         &self,
         peer: NodeId,
         arrival: Arrival,
         catch_up: impl Future<Output = bool>,
     ) -> Result<(), StoreFault> {
-        let refused_boot = || self.store.read::<BootId>(Column::Private, &schema::refused_boot(peer));
-        let (Some(refused), Some(known)) = (refused_boot()?, self.known(peer)?) else { return Ok(()) };
+        let (Some(refused), Some(known)) = (self.refused_boot(peer)?, self.known(peer)?) else { return Ok(()) };
         let Arrival { boot, lineage, .. } = arrival;
         let accepted_entries = lineage.entries_after(known.highest);
         if lineage.entries_after(refused).is_some() {
-            // The accepted store was copied from a node that went on running. Its lineage will forget that.
+            // The accepted store was copied from a node that went on running. Make the quarantine permanent now, since
+            // the lineage keeps only the latest boots and will lose the evidence.
             if refused.counter < known.highest.counter && (boot == known.highest || accepted_entries.is_some()) {
                 self.save(peer, known, None).await?;
             }
@@ -222,7 +244,7 @@ impl<S: Store> PeerBoots<S> {
         let is_intact = boot.counter > known.highest.counter
             && accepted_entries.is_some_and(|entries| entries >= signed)
             && !self.is_rolled_back(peer, &arrival, known.highest)?;
-        if is_intact && catch_up.await && refused_boot()? == Some(refused) {
+        if is_intact && catch_up.await && self.refused_boot(peer)? == Some(refused) {
             self.save(peer, PeerBoot { highest: boot, quarantined: false }, None).await?;
             tracing::info!(%peer, counter = boot.counter, "peer readmitted: it restarted with its intact store");
         }
@@ -233,8 +255,8 @@ impl<S: Store> PeerBoots<S> {
         let known = self.known(peer)?;
         let Arrival { boot, entries, .. } = arrival;
         let highest = known.map_or(boot, |known| known.highest);
-        let is_rollback_of = |other: BootId| boot.counter <= other.counter && boot != other;
-        let is_rolled_back = before.is_some_and(is_rollback_of) || self.is_rolled_back(peer, &arrival, highest)?;
+        let is_rolled_back =
+            before.is_some_and(|before| is_rollback(boot, before)) || self.is_rolled_back(peer, &arrival, highest)?;
         let was_quarantined = known.is_some_and(|known| known.quarantined);
 
         if is_rolled_back && !was_quarantined {
@@ -245,7 +267,7 @@ impl<S: Store> PeerBoots<S> {
                 "peer quarantined: it restarted with an older or empty store, or is running twice"
             );
         }
-        if is_rolled_back || is_rollback_of(highest) || was_quarantined {
+        if is_rolled_back || is_rollback(boot, highest) || was_quarantined {
             let message = format!(
                 "the store of node {peer} is older than one that it showed before (boot {} with {entries} entries after \
                  boot {}), or it runs twice",
@@ -285,7 +307,7 @@ mod tests {
         let throttle = PositionThrottle::default();
         let greet = async |counter, entries| boots.dialled_us(node(2), arrival(counter, entries)).await.is_ok();
         assert!(greet(3, 10).await);
-        assert!(boots.note(&position(3, 99), &throttle, (0, false)).unwrap());
+        assert!(boots.note(&position(3, 99), &throttle, 0, Urgency::Throttled).unwrap());
         assert!(greet(3, 10).await, "the same boot began before it signed that");
         assert!(greet(4, 100).await, "nothing is lost");
         assert!(!greet(5, 99).await, "an image from before");
@@ -310,7 +332,7 @@ mod tests {
         let first = arrival(1, 0);
         let second = restart(first, 10, 1);
         assert!(dial(&boots, first).await && dial(&boots, second).await);
-        boots.note(&position(2, 99), &PositionThrottle::default(), (0, true)).unwrap();
+        boots.note(&position(2, 99), &PositionThrottle::default(), 0, Urgency::Immediate).unwrap();
         (boots, first, second)
     }
 
@@ -361,15 +383,17 @@ mod tests {
     fn recording_positions_is_throttled() {
         let boots = PeerBoots::new(MemoryStore::default());
         let throttle = PositionThrottle::default();
-        let note = |applied, now, urgent| boots.note(&position(3, applied), &throttle, (now, urgent)).unwrap();
-        assert!(note(5, 0, false));
-        assert!(
-            !note(6, RECORD_INTERVAL_MS - 1, false) && note(7, RECORD_INTERVAL_MS - 1, true),
-            "unless something depends on it"
-        );
-        assert!(!note(7, 5 * RECORD_INTERVAL_MS, true) && !note(6, 5 * RECORD_INTERVAL_MS, true), "nothing new");
-        assert!(note(8, 5 * RECORD_INTERVAL_MS, false));
+        let note = |applied, now, urgency| boots.note(&position(3, applied), &throttle, now, urgency).unwrap();
+        assert!(note(5, 0, Urgency::Throttled));
+        assert!(!note(6, RECORD_INTERVAL_MS - 1, Urgency::Throttled));
+        assert!(note(7, RECORD_INTERVAL_MS - 1, Urgency::Immediate), "unless something depends on it");
+        let later = 5 * RECORD_INTERVAL_MS;
+        assert!(!note(7, later, Urgency::Immediate) && !note(6, later, Urgency::Immediate), "nothing new");
+        assert!(note(8, later, Urgency::Throttled));
         let restarted = PositionThrottle::default();
-        assert!(!boots.note(&position(3, 8), &restarted, (0, true)).unwrap(), "it is known from an earlier start");
+        assert!(
+            !boots.note(&position(3, 8), &restarted, 0, Urgency::Immediate).unwrap(),
+            "it is known from an earlier start"
+        );
     }
 }

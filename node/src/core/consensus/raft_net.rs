@@ -35,7 +35,8 @@ use crate::core::timing::RoundTrips;
 use crate::core::types::{Lane, NodeTypes, RaftLogId, RaftVote, Transport};
 use crate::store::Store;
 
-/// The other voters hear of a transfer of leadership this much earlier than the successor, which then asks for their votes.
+/// How much earlier the other voters hear of a transfer of leadership than the successor, which then asks for their
+/// votes.
 const TRANSFER_LEAD: Duration = Duration::from_millis(20);
 
 /// Creates the Raft client for each peer.
@@ -46,7 +47,8 @@ pub struct RaftNetwork<T, S> {
     snapshots: SnapshotStore<S>,
     /// The number of genesis voters.
     voters: usize,
-    /// The timeout of an append, and what extends it. Raft's own is too short for a batch on a busy machine.
+    /// The timeout of an append, and the round trips that extend it. Raft's own timeout is too short for a batch on a
+    /// busy machine.
     append: (Duration, Arc<RoundTrips>),
     elections: Arc<Elections>,
     /// For each peer, the latest term in which it acknowledged entries, and the highest index among them.
@@ -77,8 +79,9 @@ impl<T: Transport, S: Store> RaftNetwork<T, S> {
         let is_for_me = vote.leader_id.voted_for == self.me;
         let is_plausible = self.elections.is_plausible_term(term, asked.leader_id.term)
             && !(is_for_me && is_newer && term == asked.leader_id.term);
-        // This node never stood in that term, but an honest peer can have the vote from a liar's reply. It then rejects
-        // every earlier leader, so ignoring it would cut it off for good. Raft gets the term without the false candidacy.
+        // This node never stood in that term, but an honest peer can have the vote from a Byzantine node's reply. It
+        // then rejects every earlier leader, so ignoring it would cut it off for good. Raft gets the term without the
+        // false candidacy.
         let vote = if is_for_me && is_newer { RaftVote::new(term, raft_id(peer)) } else { vote };
         (is_plausible && (!is_newer || self.elections.accepts_newer_vote(peer))).then_some(vote)
     }
@@ -87,6 +90,24 @@ impl<T: Transport, S: Store> RaftNetwork<T, S> {
 /// Strips the claim that a newer vote won its election: only the winner can prove that.
 fn uncommitted_if_newer(vote: RaftVote, asked: &RaftVote) -> RaftVote {
     if vote > *asked { RaftVote { committed: false, ..vote } } else { vote }
+}
+
+/// Whether an honest follower could give this reply to an append.
+fn is_plausible_reply<C: NodeTypes>(rpc: &AppendEntriesRequest<C>, answer: &AppendEntriesResponse<C>) -> bool {
+    match answer {
+        AppendEntriesResponse::Success | AppendEntriesResponse::HigherVote(_) => true,
+        AppendEntriesResponse::PartialSuccess(matched) => {
+            matched.is_some_and(|id| rpc.prev_log_id == Some(id) || rpc.entries.iter().any(|entry| entry.log_id == id))
+        }
+        AppendEntriesResponse::Conflict => rpc.prev_log_id.is_some(),
+    }
+}
+
+/// Whether a peer's reply carried its valid signature on this node's ballot.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Grant {
+    Verified,
+    Absent,
 }
 
 /// The Raft client for one peer.
@@ -105,7 +126,8 @@ impl<C: NodeTypes, T: Transport, S: Store> RaftNetworkFactory<C> for RaftNetwork
 }
 
 impl<T: Transport, S: Store> RaftPeer<T, S> {
-    /// Every failure is reported as unreachable, so that Raft backs off before it retries.
+    /// Sends one call on the Raft lane. Every failure is reported as unreachable, so that Raft backs off before it
+    /// retries.
     async fn exchange<C: NodeTypes>(&self, call: RaftCall, timeout: Duration) -> Result<RaftAnswer, Unreachable<C>> {
         let target = self.target.ok_or_else(|| failed("no such node"))?;
         self.network.elections.check_not_rolled_back(target).map_err(failed)?;
@@ -125,16 +147,17 @@ impl<T: Transport, S: Store> RaftPeer<T, S> {
         request: &Q,
         term: u64,
         timeout: Duration,
-    ) -> Result<(A, bool), Unreachable<C>> {
+    ) -> Result<(A, Grant), Unreachable<C>> {
         let call = wrap(Bytes(pack(request).map_err(failed)?));
-        let (bytes, granted) = match self.exchange::<C>(call, timeout).await? {
-            RaftAnswer::Raft(bytes) => (bytes, false),
+        let (bytes, grant) = match self.exchange::<C>(call, timeout).await? {
+            RaftAnswer::Raft(bytes) => (bytes, Grant::Absent),
             RaftAnswer::Granted(bytes, grant) => {
-                (bytes, self.target.is_some_and(|target| self.network.elections.add_grant(target, term, grant)))
+                let verifies = self.target.is_some_and(|target| self.network.elections.add_grant(target, term, grant));
+                (bytes, if verifies { Grant::Verified } else { Grant::Absent })
             }
-            _ => return Err(failed("an answer to another question")),
+            _ => return Err(failed("the reply does not match the call")),
         };
-        Ok((unpack(&bytes.0).map_err(failed)?, granted))
+        Ok((unpack(&bytes.0).map_err(failed)?, grant))
     }
 
     /// Whether the peer acknowledged an entry in this term.
@@ -170,7 +193,7 @@ impl<T: Transport, S: Store> RaftPeer<T, S> {
         let signatures = self.network.snapshots.signatures(index).map_err(failed)?;
         let voters = self.network.snapshots.voters_at(head.membership).map_err(failed)?;
         if !is_majority(signatures.len(), voters.unwrap_or(self.network.voters)) {
-            return Err(failed(format!("checkpoint {index} is not signed by a majority yet")));
+            return Err(failed(format!("snapshot {index} is not signed by a majority yet")));
         }
         let meta = Bytes(pack(&(vote, snapshot.clone())).map_err(failed)?);
         let grants = self.network.elections.grants(vote.leader_id.term);
@@ -189,7 +212,7 @@ impl<T: Transport, S: Store> RaftPeer<T, S> {
         // installed.
         match self.exchange::<C>(RaftCall::SnapshotEnd { index, chunks: snapshot.chunks }, timeout).await? {
             RaftAnswer::Raft(bytes) => self.installed::<C>(&bytes, &vote),
-            _ => Err(failed("an answer to another question")),
+            _ => Err(failed("the reply does not match the call")),
         }
     }
 
@@ -205,9 +228,10 @@ fn failed<C: NodeTypes>(error: impl Display) -> Unreachable<C> {
     Unreachable::from_string(error.to_string())
 }
 
-/// Raft stores and computes with what a reply claims, so one that no honest node can give counts as no reply.
+/// The error for a reply that no honest node can give. It counts as no reply, because Raft would store its claims and
+/// compute with them.
 fn implausible<C: NodeTypes>() -> Unreachable<C> {
-    failed("the answer claims what cannot be")
+    failed("no honest node could have sent this reply")
 }
 
 impl<C: NodeTypes, T: Transport, S: Store> RaftNetworkV2<C> for RaftPeer<T, S> {
@@ -227,14 +251,10 @@ impl<C: NodeTypes, T: Transport, S: Store> RaftNetworkV2<C> for RaftPeer<T, S> {
         // Read before the call: an acknowledgement of a concurrent append may be later than this reply.
         let prev_acknowledged = rpc.prev_log_id.is_some_and(|id| self.has_acknowledged(term, id));
         let (mut answer, _) = self.request::<C, _, _>(call, &rpc, term, timeout).await?;
-        let sent = |id: &RaftLogId| rpc.prev_log_id == Some(*id) || rpc.entries.iter().any(|entry| entry.log_id == *id);
-        let plausible = match &answer {
-            AppendEntriesResponse::Success | AppendEntriesResponse::HigherVote(_) => true,
-            AppendEntriesResponse::PartialSuccess(matched) => matched.as_ref().is_some_and(sent),
-            AppendEntriesResponse::Conflict => rpc.prev_log_id.is_some(),
-        };
+        if !is_plausible_reply(&rpc, &answer) {
+            return Err(implausible::<C>().into());
+        }
         match answer {
-            _ if !plausible => return Err(implausible::<C>().into()),
             AppendEntriesResponse::HigherVote(ref mut vote) => {
                 let accepted =
                     self.network.accepted_vote(self.target, *vote, &rpc.vote).ok_or_else(implausible::<C>)?;
@@ -267,14 +287,15 @@ impl<C: NodeTypes, T: Transport, S: Store> RaftNetworkV2<C> for RaftPeer<T, S> {
     }
 
     async fn vote(&mut self, mut rpc: VoteRequest<C>, option: RPCOption) -> Result<VoteResponse<C>, RPCError<C>> {
-        // No voter takes a candidate's word for a transfer of leadership. Each has ended the lease when the leader told it.
+        // Voters do not trust a candidate's claim of a transfer. Each ends the leader's lease when the leader tells it
+        // to.
         rpc.leadership_transfer = false;
         let term = rpc.vote.leader_id.term;
-        let (answer, granted): (VoteResponse<C>, _) =
+        let (answer, grant): (VoteResponse<C>, _) =
             self.request::<C, _, _>(RaftCall::Vote, &rpc, term, option.hard_ttl()).await?;
         // A vote without a grant is useless as proof of election.
-        let vote =
-            self.network.accepted_vote(self.target, answer.vote, &rpc.vote).filter(|_| granted || !answer.vote_granted);
+        let is_usable = grant == Grant::Verified || !answer.vote_granted;
+        let vote = self.network.accepted_vote(self.target, answer.vote, &rpc.vote).filter(|_| is_usable);
         Ok(VoteResponse { vote: vote.ok_or_else(implausible::<C>)?, ..answer })
     }
 

@@ -27,12 +27,13 @@ const _: () = assert!(HEDGE_MAX.as_millis() < ROUND.as_millis());
 pub(super) const ROUND: Duration = Duration::from_millis(1_500);
 /// The shortest delay before a hedged session asks other holders.
 const HEDGE_MIN: Duration = Duration::from_millis(limits::SIGN_PATIENCE_MS);
-/// The longest. In between, the delay is a multiple of the typical response time: when all are slow, hedging only adds load.
+/// The longest delay before a hedged session asks other holders. Within the bounds, the delay is a multiple of the
+/// typical response time: when all are slow, hedging only adds load.
 const HEDGE_MAX: Duration = Duration::from_millis(1_200);
 const HEDGE_FACTOR: u32 = 4;
 /// Retries of a request whose shares change under it.
 const RETRIES: u32 = 3;
-/// The backoff step between them, for holders that apply the change later than this node.
+/// The backoff step between retries, for holders that apply the change later than this node.
 const BACKOFF: Duration = Duration::from_millis(100);
 /// How long a busy node keeps to the same holders, in milliseconds.
 const AFFINITY_MS: u64 = 64;
@@ -49,6 +50,24 @@ pub(super) fn backoff(refusal: &Refusal, retries: u32) -> Option<Duration> {
     }
 }
 
+/// Whether a refusal with this code may be due only to entries that this node has yet to apply.
+const fn may_be_outdated(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::UnknownClient
+            | ErrorCode::PermissionDenied
+            | ErrorCode::NotFound
+            | ErrorCode::WrongState
+            | ErrorCode::SecondFactorNeeded
+            | ErrorCode::ApprovalNeeded
+            | ErrorCode::PayloadRefused
+            // The request may need a state version that this node has yet to apply.
+            | ErrorCode::InvalidArgument
+            | ErrorCode::Unsupported
+    )
+}
+
+/// The state and steps that the coordinators of all schemes share.
 pub(super) struct Coordination<P: Platform> {
     cx: Arc<NodeContext<P>>,
     members: Arc<Members<P>>,
@@ -75,20 +94,7 @@ impl<P: Platform> Coordination<P> {
         decide: impl Fn() -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
         match decide() {
-            Err(Refusal {
-                code:
-                    ErrorCode::UnknownClient
-                    | ErrorCode::PermissionDenied
-                    | ErrorCode::NotFound
-                    | ErrorCode::WrongState
-                    | ErrorCode::SecondFactorNeeded
-                    | ErrorCode::ApprovalNeeded
-                    | ErrorCode::PayloadRefused
-                    // The request may need a state version that this node has yet to apply.
-                    | ErrorCode::InvalidArgument
-                    | ErrorCode::Unsupported,
-                ..
-            }) => {
+            Err(refusal) if may_be_outdated(refusal.code) => {
                 let current = match self.cx.client(request)? {
                     Some(_) => self.replica.catch_up(CATCH_UP).await,
                     None => self.replica.catch_up_for_unknown_client(CATCH_UP).await,
@@ -105,28 +111,31 @@ impl<P: Platform> Coordination<P> {
         request: &VerifiedRequest,
         messages: &[Bytes],
     ) -> Result<Arc<Standing>, Refusal> {
+        self.authorise(request, || self.decide_signing(request, messages)).await
+    }
+
+    /// Decides on a signing request from the local state as it is, and returns its authorisation context.
+    fn decide_signing(&self, request: &VerifiedRequest, messages: &[Bytes]) -> Result<Arc<Standing>, Refusal> {
         let Signer { gate, host, .. } = &*self.signer;
-        let decide = || {
-            let standing = gate.standing(host, request)?;
-            standing.allows_messages(gate.clocks(host)?, request, messages)?;
-            Ok(standing)
-        };
-        self.authorise(request, decide).await
+        let auth_context = gate.standing(host, request)?;
+        auth_context.allows_messages(gate.clocks(host)?, request, messages)?;
+        Ok(auth_context)
     }
 
     /// Gives an authorised request for signatures its serials, if its key has a use limit.
     pub(super) async fn assign_serials(
         &self,
         request: &VerifiedRequest,
-        standing: &Standing,
+        auth_context: &Standing,
         claim: &mut Claim,
     ) -> Result<(), Refusal> {
-        let wanted = (standing.payer().unwrap_or(request.body().client), request.body().messages.len());
-        self.serials.assign(claim, (standing.core(), standing.limits()), wanted).await
+        let wanted = (auth_context.payer().unwrap_or(request.body().client), request.body().messages.len());
+        self.serials.assign(claim, (auth_context.core(), auth_context.limits()), wanted).await
     }
 
-    /// The reply to a request that is refused before any holder sees it. Nobody else would record that.
-    pub(super) fn turn_down(
+    /// Refuses a request before any holder sees it. If the caller is at fault, the refusal is recorded in this node's
+    /// usage log, since no holder will record it.
+    pub(super) fn refuse_early(
         &self,
         caller: &Caller<impl UseRequest>,
         request: &SignedRequest,
@@ -143,7 +152,7 @@ impl<P: Platform> Coordination<P> {
     /// Prepares another attempt after holders refused, if that can help.
     ///
     /// # Errors
-    /// The reply to the client, if it cannot.
+    /// The final refusal for the client, if another attempt cannot help.
     pub(super) async fn prepare_retry(
         &self,
         refusal: Refusal,
@@ -170,16 +179,17 @@ impl<P: Platform> Coordination<P> {
         (self.median_latency() * HEDGE_FACTOR).clamp(HEDGE_MIN, HEDGE_MAX).max(self.cx.round_trips.longest() * 3 / 2)
     }
 
-    /// The other reachable holders, rotated at random to spread the load. A busy node rotates by time instead, so that its calls
-    /// share packets; as each node counts from its own position, they pick different holders. Those far behind come last.
-    pub(super) fn other_holders(&self, core: &CertificateCore, chance: u8) -> Vec<NodeId> {
+    /// The other reachable holders, rotated at random to spread the load. A busy node rotates by time instead, so that
+    /// its calls share packets; as each node counts from its own position, they pick different holders. Those far
+    /// behind come last.
+    pub(super) fn other_holders(&self, core: &CertificateCore, random_byte: u8) -> Vec<NodeId> {
         let (before, after) =
             core.holders.split_at(core.holders.iter().position(|node| *node == self.cx.me).unwrap_or(0));
         let others =
             after.iter().chain(before).copied().filter(|node| *node != self.cx.me && self.peers.is_reachable(*node));
         let mut others: Vec<NodeId> = others.collect();
         let [moment, ..] = (self.cx.now_ms() / AFFINITY_MS).to_le_bytes();
-        let place = usize::from(if self.usage.is_busy() { moment } else { chance }) % others.len().max(1);
+        let place = usize::from(if self.usage.is_busy() { moment } else { random_byte }) % others.len().max(1);
         others.rotate_left(place);
         others.sort_by_key(|node| self.peers.applied_by(*node).is_some_and(|at| self.replica.is_far_behind(at)));
         others
@@ -199,7 +209,7 @@ impl<P: Platform> Coordination<P> {
         all.get(all.len().saturating_sub(1) / 2).copied().unwrap_or_default()
     }
 
-    /// Spells out an entry `NODE: CODE`.
+    /// Rewrites a holder's refusal, given as `NODE: CODE`, with the node's name.
     fn describe_refusal(&self, entry: &str) -> String {
         let parts = entry.split_once(": ").and_then(|(node, code)| Some((NodeId::new(node.parse().ok()?)?, code)));
         let Some((node, code)) = parts else { return entry.to_owned() };

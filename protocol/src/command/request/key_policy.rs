@@ -1,5 +1,6 @@
 //! The policy of a single key.
 
+use super::check::invalid;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::limits;
 use crate::format::v1::payload::ContentRule;
@@ -84,7 +85,7 @@ impl KeyPolicy {
         if !staleness.contains(&self.max_staleness_ms) {
             let low = limits::STALENESS_MIN_MS;
             let high = limits::STALENESS_MAX_MS / 1000;
-            let message = format!("the longest staleness is between {low} ms and {high} s");
+            let message = format!("the maximum staleness must be between {low} ms and {high} s");
             return Err(Refusal::new(ErrorCode::InvalidArgument, message));
         }
         if self.refresh_every_ms.is_some_and(|every| every < limits::REFRESH_EVERY_MS) {
@@ -97,7 +98,7 @@ impl KeyPolicy {
         }
         self.check_ages()?;
         if self.uses == Some(0) {
-            return Err(Refusal::new(ErrorCode::InvalidArgument, "a version makes at least one signature"));
+            return Err(Refusal::new(ErrorCode::InvalidArgument, "a use limit must be at least 1"));
         }
         if self.rate.is_some_and(|rate| !(1..=limits::RATE).contains(&rate)) {
             let message = format!("a rate is 1 to {} uses a minute", limits::RATE);
@@ -134,19 +135,16 @@ impl KeyPolicy {
     }
 
     fn check_ages(&self) -> Result<(), Refusal> {
-        let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidArgument, message));
         if self.max_age_ms.is_some_and(|age| age < limits::ROTATE_EVERY_MS) {
             return invalid(format!("a version lives for at least {} s", limits::ROTATE_EVERY_MS / 1000));
         }
         if let (Some(age), Some(every)) = (self.max_age_ms, self.rotate_every_ms)
             && every >= age
         {
-            return invalid(
-                "a version would expire before the next one is made: rotate earlier than the longest age".to_owned(),
-            );
+            return invalid("a version would expire before the next one is made: rotate earlier than the longest age");
         }
         if self.warn_ms > limits::WARN_MAX_MS {
-            return invalid("a warning comes at most 365 days ahead".to_owned());
+            return invalid("a warning comes at most 365 days ahead");
         }
         Ok(())
     }

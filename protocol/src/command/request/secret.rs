@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::check::invalid;
 use super::properties::{About, Access, Effect, Enforcers, Properties, row};
 use super::{Area, DataRole, Description, Path, Role};
 use crate::base::date::rfc3339;
@@ -34,9 +35,9 @@ pub enum SecretCommand {
     Show(SecretPath),
     /// Asks for a `SecretPage`.
     List {
-        /// Paths that start with this.
+        /// List the secrets whose paths start with this prefix.
         prefix: String,
-        /// Paths after this one.
+        /// List the secrets whose paths sort after this one.
         after: String,
     },
     /// Asks for a `SealedSecret`.
@@ -50,16 +51,16 @@ pub enum SecretCommand {
     Prepare {
         /// The secret.
         path: SecretPath,
-        /// The key to protect it; by default its present key, or the default key.
+        /// The key that is to protect the secret; by default its present key, or the default key.
         key: Option<Name>,
     },
     /// Stores the next version, and makes it current.
     Put {
         /// The id that `Prepare` returned.
         secret: SecretId,
-        /// Its value, under the request's key.
+        /// The secret's value, encrypted under the request's key.
         ciphertext: Ciphertext,
-        /// How long the version that it replaces stays readable, milliseconds. 0 also ends earlier grace periods.
+        /// How long the replaced version stays readable, milliseconds. 0 also ends earlier grace periods.
         grace_ms: u64,
         /// Whether the writer chose the key. Otherwise a node named it, and it must be the secret's present or default
         /// key.
@@ -69,9 +70,10 @@ pub enum SecretCommand {
     Rewrap {
         /// The version.
         secret: SecretId,
-        /// Its new header, under the request's key.
+        /// The version's new header, under the request's key.
         header: Header,
-        /// As for `Put`.
+        /// Whether the writer chose the key. Otherwise a node named it, and it must be the secret's present or default
+        /// key.
         chose_key: bool,
     },
     /// Makes a kept version current.
@@ -80,7 +82,7 @@ pub enum SecretCommand {
         path: SecretPath,
         /// The version.
         version: u32,
-        /// How long the version that it replaces stays readable, milliseconds.
+        /// How long the replaced version stays readable, milliseconds.
         grace_ms: u64,
     },
     /// Deletes a secret, or one version that is not current.
@@ -96,7 +98,7 @@ pub enum SecretCommand {
         path: SecretPath,
         /// The client.
         client: Name,
-        /// Until when, milliseconds since 1970.
+        /// When the access ends, milliseconds since 1970.
         until_ms: u64,
     },
     /// Revokes a [`SecretCommand::Share`] before it expires.
@@ -112,7 +114,7 @@ pub enum SecretCommand {
         path: SecretPath,
         /// The versions.
         versions: BTreeSet<u32>,
-        /// Their new availability.
+        /// The versions' new availability.
         to: Availability,
     },
     /// Changes the labels and rules at a path, which need not have a secret yet.
@@ -128,7 +130,7 @@ pub enum SecretCommand {
     ShowDetails(SecretPath),
     /// Asks for the `SealedSecret` of the current version and the `SecretDetails`, which takes the rights to both.
     FetchWithDetails(SecretPath),
-    /// [`SecretCommand::ChangeMetadata`], on a condition.
+    /// Changes labels and rules as [`SecretCommand::ChangeMetadata`] does, on the condition `exists`.
     ChangeMetadataIf {
         /// Whether the path must have a secret or metadata already, or must have neither.
         exists: bool,
@@ -144,7 +146,7 @@ pub enum SecretCommand {
     ListFolder {
         /// The folder's path with its final slash; empty for the root.
         prefix: String,
-        /// Entries after this one.
+        /// List the entries after this one.
         after: String,
     },
 }
@@ -168,7 +170,7 @@ crate::wire_enum!(SecretCommand {
 });
 
 impl SecretCommand {
-    /// The secret that it is about.
+    /// The secret that the command is about.
     #[must_use]
     pub const fn path(&self) -> Option<&SecretPath> {
         match self {
@@ -190,6 +192,11 @@ impl SecretCommand {
     }
 }
 
+/// The effect of replacing a secret's current version. Without a grace period, that version becomes unreadable at once.
+const fn effect_of_replacing(grace_ms: u64) -> Effect {
+    if grace_ms == 0 { Effect::Withdraws } else { Effect::Neutral }
+}
+
 impl Area for SecretCommand {
     fn properties(&self) -> Properties {
         use About::{Cluster, KeyId, Secret};
@@ -201,8 +208,6 @@ impl Area for SecretCommand {
         const WRITER: Access = Access::DataRoles(&[], &[SecretWriter]);
         const ADMIN: Access = Access::DataRoles(&[], &[SecretAdmin]);
         const EITHER: Access = Access::DataRoles(&[], &[SecretWriter, SecretAdmin]);
-        // Without a grace period, the replaced version becomes unreadable at once.
-        let replaces = |grace_ms: &u64| if *grace_ms == 0 { Withdraws } else { Neutral };
         match self {
             Self::ChangeMetadata { rules: None, .. } | Self::ChangeMetadataIf { rules: None, .. } => {
                 row("label secret", Ordered, Secret, Neutral, WRITER).decided_as("write secret")
@@ -217,21 +222,22 @@ impl Area for SecretCommand {
                 row("fetch secret", Read, Secret, Neutral, READER).decided_as("read secret")
             }
             Self::Prepare { .. } => row("prepare secret", Read, Secret, Neutral, WRITER).decided_as("write secret"),
-            Self::Put { grace_ms, .. } => row("write secret", Ordered, KeyId, replaces(grace_ms), WRITER),
+            Self::Put { grace_ms, .. } => row("write secret", Ordered, KeyId, effect_of_replacing(*grace_ms), WRITER),
             Self::Rewrap { .. } => row("rewrap secret", Ordered, KeyId, Neutral, WRITER).decided_as("write secret"),
-            Self::Rollback { grace_ms, .. } => row("roll back secret", Ordered, Secret, replaces(grace_ms), EITHER),
+            Self::Rollback { grace_ms, .. } => {
+                row("roll back secret", Ordered, Secret, effect_of_replacing(*grace_ms), EITHER)
+            }
             Self::Delete { .. } => row("delete secret", Ordered, Secret, Withdraws, ADMIN),
             Self::SetAvailability { .. } => {
                 row("set availability of secret", Ordered, Secret, Withdraws, ADMIN).decided_as("delete secret")
             }
-            // It may shorten an earlier grant to the same client.
+            // Sharing counts as a withdrawal, because it may shorten an earlier grant to the same client.
             Self::Share { .. } => row("share secret", Ordered, Secret, Withdraws, ADMIN),
             Self::Unshare { .. } => row("unshare secret", Ordered, Secret, Withdraws, ADMIN),
         }
     }
 
     fn check(&self) -> Result<(), Refusal> {
-        let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidArgument, message));
         match self {
             Self::List { prefix, after } | Self::ListFolder { prefix, after }
                 if prefix.len().max(after.len()) > limits::PATH_BYTES =>
@@ -242,12 +248,12 @@ impl Area for SecretCommand {
                 Err(Refusal::new(ErrorCode::TooLarge, format!("a secret has at most {} bytes", limits::SECRET_BYTES)))
             }
             Self::Put { grace_ms, .. } | Self::Rollback { grace_ms, .. } if *grace_ms > limits::SECRET_GRANT_MS => {
-                invalid("a grace period lasts at most 366 days".to_owned())
+                invalid("a grace period lasts at most 366 days")
             }
             Self::Put { ciphertext: Ciphertext { header, .. }, .. } | Self::Rewrap { header, .. }
                 if header.not_before_ms != 0 =>
             {
-                invalid("a secret has no time lock".to_owned())
+                invalid("a secret has no time lock")
             }
             Self::ChangeMetadata { rules, .. } | Self::ChangeMetadataIf { rules, .. } => {
                 rules.as_ref().map_or(Ok(()), SecretRules::check)

@@ -20,7 +20,7 @@ use crate::state::rules::Rules;
 use crate::state::secrets::SecretRecord;
 use crate::state::{Stop, refuse};
 
-/// Clients on one page.
+/// The number of clients on one page.
 const PAGE: usize = 200;
 
 /// The keys that a request about a secret involves.
@@ -30,18 +30,18 @@ pub(crate) struct SecretKeys<'a> {
     pub(crate) requested: &'a Name,
     /// The key that protects the secret now, or the default key for a new secret.
     pub(crate) current: &'a Name,
-    /// The default key for its path.
+    /// The default key for the secret's path.
     pub(crate) default: &'a Name,
 }
 
 impl<'a> SecretKeys<'a> {
-    /// For a request that does not move the secret to another key.
+    /// The keys for a request that does not move the secret to another key.
     pub(crate) const fn unchanged(key: &'a Name) -> Self {
         Self { requested: key, current: key, default: key }
     }
 }
 
-/// The grants of one client.
+/// One client's grants for encryption, derivation and secrets.
 pub(crate) struct DataGrants {
     client: PublicKey,
     grants: BTreeSet<DataGrant>,
@@ -49,21 +49,35 @@ pub(crate) struct DataGrants {
 
 impl DataGrants {
     pub(crate) fn new(client: PublicKey, mut grants: BTreeSet<DataGrant>) -> Self {
-        // It is no role on a key, so policies never see it.
+        // `delegator` is not a role on a key, so policies never see it.
         grants.retain(|grant| grant.role != DataRole::Delegator);
         Self { client, grants }
     }
 
-    /// The roles on a key's name, or on a secret's path.
-    pub(crate) fn roles(&self, name: &str, for_secrets: bool) -> BTreeSet<DataRole> {
-        let applies = |grant: &&DataGrant| grant.role.is_for_secrets() == for_secrets && grant.covers(name);
-        self.grants.iter().filter(applies).map(|grant| grant.role).collect()
+    /// The client's roles on `name`, which is a secret's path if `is_secret`, and otherwise a key's name.
+    #[cfg(test)]
+    pub(crate) fn roles(&self, name: &str, is_secret: bool) -> BTreeSet<DataRole> {
+        if is_secret { self.roles_on_path(name) } else { self.roles_on_key(name) }
+    }
+
+    /// The roles that the client's grants give it on the key with this name.
+    fn roles_on_key(&self, name: &str) -> BTreeSet<DataRole> {
+        self.roles_matching(name).filter(|role| !role.is_for_secrets()).collect()
+    }
+
+    /// The roles that the client's grants give it on the secret at `path`.
+    pub(crate) fn roles_on_path(&self, path: &str) -> BTreeSet<DataRole> {
+        self.roles_matching(path).filter(|role| role.is_for_secrets()).collect()
+    }
+
+    fn roles_matching(&self, name: &str) -> impl Iterator<Item = DataRole> {
+        self.grants.iter().filter(move |grant| grant.covers(name)).map(|grant| grant.role)
     }
 
     /// The client's roles on a key.
     pub(crate) fn on(&self, subject: &Subject) -> BTreeSet<DataRole> {
         match subject {
-            Subject::Key(key) => self.roles(key.name.as_str(), false),
+            Subject::Key(key) => self.roles_on_key(key.name.as_str()),
             Subject::Cluster(_) => BTreeSet::new(),
         }
     }
@@ -76,14 +90,14 @@ impl DataGrants {
         record: Option<&SecretRecord>,
         time_ms: u64,
     ) -> BTreeSet<DataRole> {
-        let mut roles = self.roles(path.as_str(), true);
+        let mut roles = self.roles_on_path(path.as_str());
         if record.and_then(|record| record.shares.get(&self.client)).is_some_and(|until_ms| time_ms < *until_ms) {
             roles.insert(DataRole::SecretReader);
         }
         // A secret blocks the destruction of its key and counts against its limits, so choosing another key requires
         // the encrypter role on it.
         let key = keys.requested;
-        if key != keys.current && key != keys.default && !self.roles(key.as_str(), false).contains(&DataRole::Encrypter)
+        if key != keys.current && key != keys.default && !self.roles_on_key(key.as_str()).contains(&DataRole::Encrypter)
         {
             roles.remove(&DataRole::SecretWriter);
         }
@@ -96,7 +110,7 @@ impl Handler for GrantCommand {
         let cluster = cx.cluster;
         let (name, key, grant) = match self {
             Self::Add { name, key, grant } => (name, key, grant),
-            Self::List { .. } | Self::ListAll { .. } => return cx.not_ordered(),
+            Self::List { .. } | Self::ListAll { .. } => return cx.refuse_as_read(),
         };
         let client = clients::register(tables, cluster, name, key)?;
         let mut grants = Rights::of(tables, &client)?.data_grants;
@@ -138,7 +152,7 @@ impl Handler for GrantCommand {
     }
 }
 
-/// Removes a client's grants. It writes nothing for a client without any, as in state version 1.
+/// Removes a client's data grants. Writes nothing for a client without any, so that state version 1 replays unchanged.
 pub(crate) fn forget(tables: &mut Transaction<'_>, client: &Name) -> Result<(), StoreFault> {
     if tables.get(&schema::data_grants(client))?.is_some() {
         tables.remove(schema::data_grants(client));
@@ -149,7 +163,7 @@ pub(crate) fn forget(tables: &mut Transaction<'_>, client: &Name) -> Result<(), 
 /// Clients that have grants, by name. An empty page is the last.
 pub type GrantPage = Vec<(Name, BTreeSet<DataGrant>)>;
 
-/// The clients after a name.
+/// A page of the clients that have data grants, starting after the name `after`.
 ///
 /// # Errors
 /// [`StoreFault`] when the tables cannot be read.

@@ -23,7 +23,7 @@ const REGISTERED: usize = 64;
 pub struct CustodyRecord {
     /// The custodians in force.
     pub current: Custody,
-    /// Since when, in state time.
+    /// The state time since which the current custodians are in force.
     pub since_ms: u64,
     /// The state time of a pending change, and the new custodians.
     pub next: Option<(u64, Custody)>,
@@ -49,7 +49,7 @@ impl CustodyRecord {
     }
 }
 
-/// The record at a state time. A pending change takes effect when it is due, without a log entry.
+/// The custody record at a state time. A pending change takes effect when it is due, without a log entry.
 ///
 /// # Errors
 /// [`StoreFault`] when it cannot be read.
@@ -82,11 +82,12 @@ pub(crate) fn check_settled(tables: &impl Tables, time_ms: u64, named: Option<Di
             refuse(ErrorCode::WrongState, message)
         }
         record if named == Some(record.current.digest()) => Ok(record),
-        _ => refuse(ErrorCode::WrongState, "the request names other custodians than the cluster has: ask again"),
+        _ => refuse(ErrorCode::WrongState, "the request does not name the cluster's current custodians: repeat it"),
     }
 }
 
-/// Like [`check_settled`], for a new key. Its request may instead name both sides of a pending change.
+/// Checks that `named` identifies everybody who will get a new key. Unlike [`check_settled`], it accepts a pending
+/// change of custodians if the request names both sides of it.
 pub(crate) fn check_recipients(tables: &impl Tables, time_ms: u64, named: Option<Digest>) -> Result<(), Stop> {
     let is_named = named == Some(required(tables, time_ms)?.recipients_digest());
     if is_named && Rules::in_force(tables)?.includes_during_custody_change {
@@ -120,12 +121,21 @@ pub(crate) fn register(tables: &mut Transaction<'_>, custodian: &Custodian) -> R
     Ok(())
 }
 
-/// Sets the custodians: after the delay if `is_relied_on`, otherwise at once.
+/// When a change of custodians takes effect.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Onset {
+    /// After the current custodians' delay, as a change must once any key is included in backups.
+    AfterDelay,
+    /// Immediately.
+    AtOnce,
+}
+
+/// Sets the custodians. The first custodians of a cluster take effect at once, whatever `onset` says.
 pub(crate) fn set(
     tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     custody: &Custody,
-    is_relied_on: bool,
+    onset: Onset,
 ) -> Result<(), Stop> {
     custody.check()?;
     let mut identities = BTreeMap::new();
@@ -145,7 +155,7 @@ pub(crate) fn set(
         Some(record) if record.current == *custody => {
             return refuse(ErrorCode::AlreadyExists, format!("the custodians are {custody} already, with this delay"));
         }
-        Some(record) if is_relied_on => CustodyRecord {
+        Some(record) if onset == Onset::AfterDelay => CustodyRecord {
             next: Some((cluster.time_ms.saturating_add(record.current.delay_ms), custody.clone())),
             ..record
         },

@@ -58,11 +58,12 @@ impl_names!(Stage { Importing => "importing", Confirming => "confirming", Finish
 /// The snapshot that a restore works from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Loaded {
-    /// Where it was taken.
+    /// The point in the old cluster's history at which the snapshot was taken.
     pub origin: Origin,
-    /// Its digest.
+    /// The digest of the snapshot.
     pub snapshot: Digest,
-    /// The present attempt. Each has its own epoch, so that no share is replaced after its holder voted for it.
+    /// The epoch of the current attempt. Each attempt has its own, so that no share is replaced after its holder voted
+    /// for it.
     pub epoch: Epoch,
 }
 crate::wire_struct!(Loaded { origin, snapshot, epoch });
@@ -70,13 +71,13 @@ crate::wire_struct!(Loaded { origin, snapshot, epoch });
 /// The restore into this cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoreRecord {
-    /// The digest of the request that began it.
+    /// The digest of the request that began the restore.
     pub id: Digest,
-    /// Its terms.
+    /// The terms on which the restore was begun.
     pub terms: Terms,
-    /// Its stage.
+    /// The stage that the restore has reached.
     pub stage: Stage,
-    /// Its snapshot, once one is loaded.
+    /// The snapshot, once one is loaded.
     pub loaded: Option<Loaded>,
 }
 crate::wire_struct!(RestoreRecord { id, terms, stage, loaded });
@@ -110,10 +111,14 @@ pub fn at_stage(tables: &impl Tables, stage: Stage) -> Result<Result<RestoreReco
     Ok(Err(Refusal::new(ErrorCode::WrongState, message)))
 }
 
+fn require_stage(tables: &impl Tables, stage: Stage) -> Result<RestoreRecord, Stop> {
+    Ok(at_stage(tables, stage)??)
+}
+
 /// Refuses a new key while restore commands could still change its policies unchecked, or take its name.
 pub(crate) fn admit_new_key(tables: &impl Tables, purpose: Purpose) -> Result<(), Stop> {
     if purpose != Purpose::Checkpoint && is_open(tables)? {
-        let message = "no key is created during a restore: finish it with `symbolon restore confirm`";
+        let message = "no key can be created during a restore: finish it with `symbolon restore confirm`";
         return refuse(ErrorCode::WrongState, message);
     }
     Ok(())
@@ -122,7 +127,6 @@ pub(crate) fn admit_new_key(tables: &impl Tables, purpose: Purpose) -> Result<()
 impl Handler for RestoreCommand {
     fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
         let &Execution { cluster, request, .. } = cx;
-        let at = |tables: &Transaction<'_>, stage| -> Result<RestoreRecord, Stop> { Ok(at_stage(tables, stage)??) };
         match self {
             Self::Begin(terms) => begin(tables, cluster, request.digest(), terms)?,
             Self::BeginStrict(terms) => {
@@ -130,7 +134,7 @@ impl Handler for RestoreCommand {
                 tables.put(schema::strict_restore(), &true);
             }
             Self::CloseStep(step) => {
-                // Policies can restrict the lifting of a hold, and permit it to nobody else.
+                // A policy can restrict who lifts a hold, but cannot let a non-administrator do it.
                 if !cx.client.grants.iter().any(|grant| grant.role == Role::Admin) {
                     return refuse(ErrorCode::PermissionDenied, "only an administrator can lift a hold of a restore");
                 }
@@ -143,11 +147,11 @@ impl Handler for RestoreCommand {
                 }
             }
             Self::Upload { number, bytes } => {
-                at(tables, Stage::Importing)?;
+                require_stage(tables, Stage::Importing)?;
                 tables.put(schema::restore_chunk(*number), bytes);
             }
             Self::Load { origin, snapshot, chunks } | Self::LoadSupplemented { origin, snapshot, chunks } => {
-                let record = at(tables, Stage::Importing)?;
+                let record = require_stage(tables, Stage::Importing)?;
                 let upload = import::Upload {
                     digest: *snapshot,
                     chunks: *chunks,
@@ -156,32 +160,32 @@ impl Handler for RestoreCommand {
                 import::load(tables, cx, record, *origin, upload)?;
             }
             Self::ReleaseName(name) => {
-                at(tables, Stage::Finished)?;
+                require_stage(tables, Stage::Finished)?;
                 lost_names::release(tables, name)?;
                 steps::close(tables, &RestoreStep::LostKey(name.clone()))?;
             }
             Self::Activate { core, ready } => {
-                let record = at(tables, Stage::Importing)?;
+                let record = require_stage(tables, Stage::Importing)?;
                 return import::activate(tables, cluster, &record, core, ready);
             }
             Self::EndImport => {
-                let record = at(tables, Stage::Importing)?;
+                let record = require_stage(tables, Stage::Importing)?;
                 schedule_refreshes(tables, cluster)?;
                 steps::add_derived(tables)?;
                 tables.put(schema::restore(), &RestoreRecord { stage: Stage::Confirming, ..record });
             }
             Self::DropPolicy(name) => {
-                at(tables, Stage::Confirming)?;
+                require_stage(tables, Stage::Confirming)?;
                 policies::remove(tables, name)?;
             }
             Self::ConfirmClients(names) => {
-                at(tables, Stage::Confirming)?;
+                require_stage(tables, Stage::Confirming)?;
                 steps::check_decided(tables)?;
                 steps::check_not_withdrawn(tables, cluster, names.iter().cloned().map(RevertedFor::Client))?;
                 names.iter().try_for_each(|name| confirm_client(tables, cx, name))?;
             }
             Self::ConfirmKeys(ids) => {
-                at(tables, Stage::Confirming)?;
+                require_stage(tables, Stage::Confirming)?;
                 steps::check_decided(tables)?;
                 let keys = ids.iter().filter_map(|id| read::<KeyRecord>(tables, &schema::key_record(id)).transpose());
                 let keys: Vec<_> = keys.collect::<Result<_, _>>()?;
@@ -189,7 +193,7 @@ impl Handler for RestoreCommand {
                 ids.iter().try_for_each(|id| confirm_key(tables, cluster, id))?;
             }
             Self::ConfirmWithdrawn(subject) => {
-                at(tables, Stage::Confirming)?;
+                require_stage(tables, Stage::Confirming)?;
                 steps::check_decided(tables)?;
                 match subject {
                     RevertedFor::Key(name) => {
@@ -201,7 +205,7 @@ impl Handler for RestoreCommand {
                 }
             }
             Self::Finish => {
-                let record = at(tables, Stage::Confirming)?;
+                let record = require_stage(tables, Stage::Confirming)?;
                 steps::check_decided(tables)?;
                 policies::check_administrators(tables, cluster)?;
                 // An identity that is registered again later must not regain access to the secrets once shared with it.
@@ -217,7 +221,7 @@ impl Handler for RestoreCommand {
                 steps::remove_done(tables, schema::RESTORE_STEPS)?;
             }
             Self::Show | Self::ShowSteps | Self::OneTimeKey { .. } | Self::Stage { .. } => {
-                return cx.not_ordered();
+                return cx.refuse_as_read();
             }
         }
         Ok(Change::RestoreAdvanced)
@@ -226,7 +230,7 @@ impl Handler for RestoreCommand {
     fn read(&self, tables: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
         match self {
             Self::ShowSteps => Ok(encode(&steps::show(tables)?)),
-            // These involve the one-time key of the node.
+            // The node answers these itself, because they involve its one-time key.
             Self::Show | Self::OneTimeKey { .. } | Self::Stage { .. } => cx.not_from_tables(),
             Self::Begin(_)
             | Self::BeginStrict(_)
@@ -295,7 +299,7 @@ fn forget_snapshot(tables: &mut Transaction<'_>) -> Result<(), StoreFault> {
     clear(tables, &store::TABLES)
 }
 
-/// One at a time: decoded, all of them take several times the memory of their rows.
+/// The keys of the loaded snapshot, one at a time: decoded, they take several times the memory of their rows.
 fn saved_keys(tables: &impl Tables) -> impl Iterator<Item = Result<SavedKey, StoreFault>> {
     rows(tables, schema::RESTORED_KEYS).map(|row| Ok(decode(&row?.1)?))
 }
@@ -307,7 +311,10 @@ fn waiting_clients(tables: &impl Tables) -> Result<Vec<SavedClient>, StoreFault>
 /// Opens a restore, or replaces one that has not restored a key yet.
 fn begin(tables: &mut Transaction<'_>, cluster: &ClusterRecord, id: Digest, terms: &Terms) -> Result<(), Stop> {
     if terms.source == cluster.cluster {
-        return refuse(ErrorCode::InvalidArgument, "a cluster is not restored into itself: connect to the new cluster");
+        return refuse(
+            ErrorCode::InvalidArgument,
+            "a cluster cannot be restored into itself: connect to the new cluster",
+        );
     }
     let before = record(tables)?;
     let is_open = before.as_ref().is_some_and(|before| before.stage != Stage::Finished);
@@ -324,7 +331,7 @@ fn begin(tables: &mut Transaction<'_>, cluster: &ClusterRecord, id: Digest, term
         return refuse(ErrorCode::WrongState, "the roster cannot change once nodes have been given shares");
     }
     forget_snapshot(tables)?;
-    // Other terms leave an open restore strict.
+    // A strict restore that is still open stays strict when it is begun again with other terms.
     if !is_open {
         clear(tables, &[schema::STRICT_RESTORE])?;
     }

@@ -28,7 +28,7 @@ use crate::state::{Stop, refuse};
 pub struct LinkRecord {
     /// The signed request for the change.
     pub request: SignedRequest,
-    /// Its position in the history; written right after its leaf.
+    /// The position of the change in the history; written right after its leaf.
     pub place: Option<Activation>,
     /// Signatures on that head by previous voters and by other members. Collection stops at a barrier quorum of the
     /// previous voters.
@@ -130,9 +130,9 @@ pub fn electorates(tables: &impl Tables, index: u64) -> Result<Vec<Electorate>, 
     Ok(list)
 }
 
-/// The nodes to wait for when all must have seen the entry at `index`: the members right after it, including those that
-/// left later, and all that joined since. This covers every member known to a client that has followed the links up to
-/// that entry or beyond.
+/// The nodes that may hold a lease, and that a barrier for the entry at `index` may therefore have to wait for: the
+/// members right after that entry, including those that left later, and all that joined since. This covers every member
+/// known to a client that has followed the links up to that entry or beyond.
 fn lessees(tables: &impl Tables, index: u64) -> Result<BTreeSet<NodeId>, StoreFault> {
     let version = version_at(tables, index)?;
     let left = departed(tables)?.into_iter().filter(|(_, gone)| gone.version > version).map(|(node, _)| node);
@@ -218,7 +218,7 @@ pub(crate) fn endorse(
     let (Some(LinkRecord { request, place: Some(place), mut heads }), Some(voters)) =
         (link, voters_before(tables, *version)?)
     else {
-        return refuse(ErrorCode::NotFound, "an endorsement of a change that did not happen");
+        return refuse(ErrorCode::NotFound, "the endorsement is for an unknown membership change");
     };
     // A link that has a barrier quorum needs no more signatures.
     let mut open = open_links(tables)?;
@@ -228,7 +228,7 @@ pub(crate) fn endorse(
     let payload = encode(&place.head);
     let key = endorser(tables, &voters, *node)?;
     if !key.is_some_and(|key| key.verifies(Domain::Head, &cluster.cluster, &payload, signature)) {
-        return refuse(ErrorCode::BadSignature, format!("an endorsement of node {node} that does not verify"));
+        return refuse(ErrorCode::BadSignature, format!("the endorsement of node {node} does not verify"));
     }
     heads.insert(*node, *signature);
     if signed(&voters, &heads) >= Quorums::of(voters.len()).barrier {

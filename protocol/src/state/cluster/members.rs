@@ -60,15 +60,15 @@ impl VoterSets {
 /// A node that left.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DepartedRecord {
-    /// Its name.
+    /// The name that the node had.
     pub name: Name,
-    /// Its identity.
+    /// The node's identity key.
     pub key: PublicKey,
-    /// The first membership version without it.
+    /// The first membership version without the node.
     pub version: u64,
-    /// The state time of its removal.
+    /// The state time of the node's removal.
     pub time_ms: u64,
-    /// The number of key versions that still needed its shares then. Their erasure will never be proved.
+    /// The number of key versions that still needed the node's shares when it left. Their erasure will never be proved.
     pub leaked: u64,
 }
 crate::wire_struct!(DepartedRecord { name, key, version, time_ms, leaked });
@@ -250,7 +250,7 @@ fn update_voter_sets(
             .map(|(_, member)| member.name.to_string())
             .collect();
         let waits = if joining.is_empty() { "a majority of the voters".to_owned() } else { joining.join(", ") };
-        let message = format!("the last change of the voters is not through: it waits for {waits}");
+        let message = format!("the last change of the voters has not completed: it waits for {waits}");
         return refuse(ErrorCode::OperationRunning, message);
     }
     transition.sets.push(new);
@@ -272,7 +272,7 @@ fn remove_member(
     lost: bool,
 ) -> Result<(), Stop> {
     let Some(member) = before.members.get(&id) else {
-        return refuse(ErrorCode::NotFound, format!("node {id} is no member"));
+        return refuse(ErrorCode::NotFound, format!("node {id} is not a member"));
     };
     let needed = needed_shares(tables, id)?;
     if needed > 0 && !lost {

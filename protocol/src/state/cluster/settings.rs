@@ -30,7 +30,7 @@ impl Handler for SettingsCommand {
     fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
         let (enable, disable) = match self {
             Self::Change { enable, disable } => (enable, disable),
-            Self::Show => return cx.not_ordered(),
+            Self::Show => return cx.refuse_as_read(),
         };
         tables.put(schema::settings(), &(&(&enabled(tables)? | enable) - disable));
         if enable.contains(&Setting::BackupDataKeys) {
@@ -54,7 +54,7 @@ impl Handler for SettingsCommand {
 
     fn on_restore(&self, updater: &mut Updater<'_>, _: &Executed<'_>) {
         match self {
-            // Only what tightens is carried over.
+            // A restore carries over only the changes that tighten a setting.
             Self::Change { enable, disable } => {
                 updater.change_supplement(|saved| {
                     saved.settings.extend(enable.iter().filter(|setting| setting.protects()));

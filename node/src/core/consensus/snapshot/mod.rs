@@ -31,7 +31,7 @@ const INSTALLING: &[u8] = b"t";
 const CHUNK: &[u8] = b"c";
 const SIGNATURES: &[u8] = b"h";
 
-/// Rows that are read at a time.
+/// The number of rows that are read at a time.
 const ROWS: usize = 128;
 /// The pause between two chunks that are written or sent. It leaves the disk and the cores to signing most of the time.
 pub(super) const CHUNK_PAUSE: Duration = Duration::from_millis(10);
@@ -54,8 +54,9 @@ pub(super) fn is_due(tables: &impl Tables, index: u64, distance: u64) -> Result<
 
 /// The number of genesis intervals between two snapshots: a power of two.
 ///
-/// A snapshot copies the whole state, so its cost for each entry stays flat only if the interval grows with the state. It
-/// grows no faster, because a node that installs a snapshot must apply all later entries. Both arguments count intervals.
+/// A snapshot copies the whole state, so its cost for each entry stays flat only if the interval grows with the state.
+/// It grows no faster, because a node that installs a snapshot must apply all later entries. Both arguments count
+/// intervals.
 fn spacing(history: u64, weight: u64) -> u64 {
     (history / 16).min(MAX_SPACING).max(weight).checked_ilog2().map_or(1, |doubled| 1 << doubled)
 }
@@ -202,7 +203,7 @@ impl<S: Store> SnapshotStore<S> {
 
     pub(crate) fn chunk(&self, slot: SnapshotSlot, index: u64, number: u64) -> Result<Chunk, StoreFault> {
         let chunk = self.store.read(Column::Snapshot, &chunk_key(slot, index, number))?;
-        chunk.ok_or_else(|| StoreFault(format!("chunk {number} of checkpoint {index} is missing")))
+        chunk.ok_or_else(|| StoreFault(format!("chunk {number} of snapshot {index} is missing")))
     }
 
     /// A table that holds only the snapshot's cluster record.
@@ -285,8 +286,7 @@ impl<S: Store> SnapshotStore<S> {
         if !self.is_installing().map_err(io_fault)? {
             return Ok(());
         }
-        let snapshot =
-            self.current()?.ok_or_else(|| io::Error::other("the checkpoint that was being taken is gone"))?;
+        let snapshot = self.current()?.ok_or_else(|| io::Error::other("the snapshot being installed is missing"))?;
         for number in 0..snapshot.chunks {
             let rows = self.chunk(SnapshotSlot::Current, snapshot.last_log_id.index, number).map_err(io_fault)?;
             let rows = rows.into_iter().map(|(key, value)| Change::Put(Column::State, key.0, value.0));

@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 use crate::core::consensus::Peers;
 use crate::core::context::NodeContext;
 use crate::core::lock;
-use crate::core::types::{Platform, Priority, Surroundings};
+use crate::core::types::{Environment, Platform, Priority};
 
 /// How long a party waits for the delivery of a message, and for another to open the session.
 const DELIVERY: Duration = Duration::from_secs(5);
@@ -28,11 +28,11 @@ const DELIVERY: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(2);
 /// How often a waiting party checks that the others are reachable.
 pub(super) const WATCH: Duration = Duration::from_millis(250);
-/// What a message costs of its sender's quota beside its bytes.
+/// The fixed charge for each message against its sender's quota, in addition to its length.
 const OVERHEAD_BYTES: usize = 4_096;
 
 type Received = (NodeId, Bytes);
-pub(super) type Rng<P> = <<P as Platform>::Surroundings as Surroundings>::Rng;
+pub(super) type Rng<P> = <<P as Platform>::Environment as Environment>::Rng;
 /// Takes a contribution through the release path.
 pub(super) type Releaser<'a> = &'a (dyn Fn(Contribution) -> BoxFuture<'a, Result<Vec<u8>, Refusal>> + Sync);
 
@@ -41,7 +41,7 @@ pub(super) fn no_release<'a>(_: Contribution) -> BoxFuture<'a, Result<Vec<u8>, R
     ready(Err(aborted("a set-up releases nothing"))).boxed()
 }
 
-/// The terms of one session.
+/// The parameters of one session.
 pub(super) struct Terms {
     pub(super) id: Digest,
     pub(super) signers: Signers,
@@ -53,10 +53,19 @@ pub(super) struct Terms {
     pub(super) quota: usize,
 }
 
+/// Whether a message is sent again to a party that does not know its session.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Resend {
+    /// For a short while, because the party may not have opened the session yet.
+    UntilOpened,
+    /// Never, because every party has opened the session before.
+    Never,
+}
+
 /// How a session ended.
 pub(super) struct Ended<T> {
     pub(super) result: Result<T, Refusal>,
-    /// Whether every party had joined it.
+    /// Whether every party had joined the session.
     pub(super) was_opened: bool,
 }
 
@@ -95,7 +104,7 @@ impl<P: Platform> Sessions<P> {
         let quotas = terms.signers.iter().filter(|node| **node != me).map(|node| (*node, terms.quota)).collect_map();
         match lock(&self.mailboxes).entry(terms.id) {
             Entry::Vacant(entry) => entry.insert(Mailbox { sender, quotas }),
-            Entry::Occupied(_) => return Err(aborted("it is open already")),
+            Entry::Occupied(_) => return Err(aborted("the session is already open")),
         };
         Ok(Link { sessions: self, terms, received, inbox: Inbox::new(me, &terms.signers), is_opened: false })
     }
@@ -112,7 +121,7 @@ impl<P: Platform> Sessions<P> {
             Err(refusal) => return Ended { result: Err(refusal), was_opened: false },
         };
         let session = async {
-            let opening = Seat::open(terms.id, self.cx.me, &terms.signers, &mut self.cx.surroundings.rng());
+            let opening = Seat::open(terms.id, self.cx.me, &terms.signers, &mut self.cx.env.rng());
             let seat = link.drive(opening, release).await?;
             link.is_opened = true;
             let first = self.compute(terms.priority, move |rng| start(seat, rng)).await?;
@@ -122,11 +131,11 @@ impl<P: Platform> Sessions<P> {
         link.end(result)
     }
 
-    /// Tells the other parties not to wait for this node. `patiently`, if they may not have opened the session yet.
-    pub(super) fn abort(self: &Arc<Self>, id: Digest, signers: &[NodeId], patiently: bool) {
+    /// Tells the other parties not to wait for this node.
+    pub(super) fn abort(self: &Arc<Self>, id: Digest, signers: &[NodeId], resend: Resend) {
         for to in signers.iter().copied().take(limits::ROSTER_NODES).filter(|node| *node != self.cx.me) {
             let this = Arc::clone(self);
-            P::spawn(async move { drop(this.send(id, (to, Bytes(Vec::new())), patiently).await) });
+            P::spawn(async move { drop(this.send(id, (to, Bytes(Vec::new())), resend).await) });
         }
     }
 
@@ -135,11 +144,11 @@ impl<P: Platform> Sessions<P> {
         priority: Priority,
         work: impl FnOnce(&mut Rng<P>) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Refusal> {
-        let mut rng = self.cx.surroundings.rng();
+        let mut rng = self.cx.env.rng();
         self.cx.compute(priority, move || work(&mut rng)).await?
     }
 
-    async fn send(&self, session: Digest, (to, body): Received, patiently: bool) -> Result<(), Refusal> {
+    async fn send(&self, session: Digest, (to, body): Received, resend: Resend) -> Result<(), Refusal> {
         let call = encode(&PeerCall::Session(Message { session, body }));
         let mut pause = RETRY;
         let mut waited = Duration::ZERO;
@@ -147,7 +156,9 @@ impl<P: Platform> Sessions<P> {
             match self.peers.call_encoded(to, call.clone(), DELIVERY).await.map_err(aborted)? {
                 Answer::Taken => return Ok(()),
                 Answer::Refused(refusal)
-                    if refusal.code == ErrorCode::NotFound && patiently && waited < DELIVERY / 2 => {}
+                    if refusal.code == ErrorCode::NotFound
+                        && resend == Resend::UntilOpened
+                        && waited < DELIVERY / 2 => {}
                 _ => return Err(aborted(format_args!("node {to} does not take part"))),
             }
             P::sleep(pause).await;
@@ -185,12 +196,13 @@ impl<'a, P: Platform> Link<'a, P> {
                 self.sessions.compute(self.terms.priority, move |rng| round.finish(received, rng)).await?
             } else {
                 // The opening round only hashes.
-                round.finish(received, &mut self.sessions.cx.surroundings.rng())?
+                round.finish(received, &mut self.sessions.cx.env.rng())?
             };
         }
     }
 
-    /// Listens while it sends, because a party that refuses the session says so, but never takes a message.
+    /// Sends one round's messages and receives the others' concurrently: a party that refuses the session sends an
+    /// abort, but never accepts a message.
     async fn exchange(&mut self, messages: Messages) -> Result<Messages, Refusal> {
         try_join(self.send(messages), self.receive_round()).await.map(|((), round)| round)
     }
@@ -214,8 +226,8 @@ impl<'a, P: Platform> Link<'a, P> {
     pub(super) fn send(&self, messages: Messages) -> impl Future<Output = Result<(), Refusal>> + use<'a, P> {
         let sessions = self.sessions;
         let id = self.terms.id;
-        let patiently = !self.is_opened;
-        let sends = Vec::from_iter(messages.into_iter().map(|message| sessions.send(id, message, patiently)));
+        let resend = if self.is_opened { Resend::Never } else { Resend::UntilOpened };
+        let sends = Vec::from_iter(messages.into_iter().map(|message| sessions.send(id, message, resend)));
         try_join_all(sends).map(|sent| sent.map(drop))
     }
 
@@ -232,7 +244,7 @@ impl<'a, P: Platform> Link<'a, P> {
     /// Closes the session, and tells the others if it failed.
     pub(super) fn end<T>(self, result: Result<T, Refusal>) -> Ended<T> {
         if result.is_err() && self.is_opened {
-            self.sessions.abort(self.terms.id, &self.terms.signers, false);
+            self.sessions.abort(self.terms.id, &self.terms.signers, Resend::Never);
         }
         Ended { result, was_opened: self.is_opened }
     }

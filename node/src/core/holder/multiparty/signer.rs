@@ -22,22 +22,22 @@ use tokio::sync::oneshot;
 use super::cggmp24::Cggmp24;
 use super::pairs::PairSetups;
 use super::recent::Failures;
-use super::sessions::{Sessions, Terms, no_release};
+use super::sessions::{Resend, Sessions, Terms, no_release};
 use super::slots::{Slots, Taken};
 use super::wear::Wear;
 use crate::core::consensus::{Consensus, Replica};
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::holder::CATCH_UP;
 use crate::core::holder::signer::Signer;
-use crate::core::types::{Platform, Priority, Surroundings as _};
+use crate::core::types::{Environment as _, Platform, Priority};
 
-/// Concurrent BIP-340 and hybrid sessions.
+/// The most BIP-340 and hybrid sessions that run at once.
 const FROST_SESSIONS: usize = 128;
 /// ECDSA signatures in progress for each core, each counted once for every other signer. That is a third of a second.
 const ECDSA_SLOTS_PER_CORE: usize = 32;
 /// RSA work in progress for each core, in partial signatures of RSA-2048. That is about a second.
 const RSA_SLOTS_PER_CORE: usize = 128;
-/// What a dead or slow signer costs a session.
+/// The timeout of one round, and so the delay that a dead or slow signer causes.
 const ROUND_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How many bytes one signer may send to another in a session.
 const QUOTA: usize = 512 << 10;
@@ -79,8 +79,8 @@ impl<P: Platform> MultipartySigner<P> {
             wear: Wear::new(Arc::clone(&cx)),
             cggmp24: Cggmp24::new(Arc::clone(&sessions), Arc::clone(&signer.host.shares), Arc::clone(&failures)),
             frost_slots: Slots::new(cx.me, FROST_SESSIONS),
-            ecdsa_slots: Slots::new(cx.me, ECDSA_SLOTS_PER_CORE * cx.surroundings.cores()),
-            rsa_slots: Slots::new(cx.me, RSA_SLOTS_PER_CORE * cx.surroundings.cores()),
+            ecdsa_slots: Slots::new(cx.me, ECDSA_SLOTS_PER_CORE * cx.env.cores()),
+            rsa_slots: Slots::new(cx.me, RSA_SLOTS_PER_CORE * cx.env.cores()),
             cx,
             replica,
             signer,
@@ -94,7 +94,8 @@ impl<P: Platform> MultipartySigner<P> {
         join(Arc::clone(&self.pairs).run(), Arc::clone(&self.cggmp24.paillier).search()).await;
     }
 
-    /// Its part of a maintenance round.
+    /// Runs in each maintenance round: erases unneeded Paillier material, and drops rotation advice for retired
+    /// versions.
     pub(crate) async fn maintain(&self) -> Result<(), Refusal> {
         if let Err(what) = self.cggmp24.paillier.erase_if_retired().await {
             self.cx.stop(format!("the Paillier keys cannot be erased: {what}"));
@@ -102,7 +103,7 @@ impl<P: Platform> MultipartySigner<P> {
         self.wear.forget_retired().or_stop(&self.cx)
     }
 
-    /// A version was activated with new shares.
+    /// Prepares for ECDSA after a version was activated with new shares.
     pub(crate) fn on_activated(&self, key: &KeyId, version: KeyVersion) -> Result<(), StoreFault> {
         let record = if key.suite().is_ecdsa() { self.cx.version_record(key, version)? } else { None };
         if let Some(core) = record.as_ref().and_then(|record| record.core())
@@ -114,7 +115,7 @@ impl<P: Platform> MultipartySigner<P> {
         Ok(())
     }
 
-    /// A snapshot was installed.
+    /// Renews the pairwise set-ups after a snapshot was installed.
     pub(crate) fn on_snapshot(&self) {
         self.pairs.on_snapshot();
     }
@@ -138,8 +139,12 @@ impl<P: Platform> MultipartySigner<P> {
         let request = Arc::new(self.signer.arrivals.verify_action(&call.request).await?);
         // The coordinator accepted it, so a refusal here most likely means that this node is behind.
         match self.signer.gate.standing(&self.signer.host, &request) {
-            Ok(standing) if (standing.core().version, standing.core().epoch) >= (call.version, call.epoch) => {
-                self.signer.await_serials((standing.core(), standing.limits()), coordinator, call.session).await;
+            Ok(auth_context)
+                if (auth_context.core().version, auth_context.core().epoch) >= (call.version, call.epoch) =>
+            {
+                self.signer
+                    .await_serials((auth_context.core(), auth_context.limits()), coordinator, call.session)
+                    .await;
             }
             _ => drop(self.replica.catch_up(CATCH_UP).await),
         }
@@ -152,7 +157,7 @@ impl<P: Platform> MultipartySigner<P> {
         host.lease.await_fresh(&caller.request).await;
         let core = multiparty::authorise((self.cx.me, gate, host), &caller, &call).inspect_err(|_| {
             if let Some((signers, _)) = call.task.signing().filter(|(signers, _)| signers.is_sorted_by(|a, b| a < b)) {
-                self.sessions.abort(call.session_id(caller.coordinator), signers, true);
+                self.sessions.abort(call.session_id(caller.coordinator), signers, Resend::UntilOpened);
             }
         })?;
         let protocol = self.protocol_of(core.key.suite())?;
@@ -174,7 +179,8 @@ impl<P: Platform> MultipartySigner<P> {
         }
     }
 
-    /// This node's partial signatures. They are computed at low priority, so that other keys do not wait for them.
+    /// Computes and releases this node's RSA partial signatures. They are computed at low priority, so that other keys
+    /// do not wait for them.
     async fn sign_partially(
         &self,
         caller: &Caller,
@@ -186,7 +192,7 @@ impl<P: Platform> MultipartySigner<P> {
         let job = RsaJob::new(core, &caller.request, messages)?;
         let id = call.session_id(caller.coordinator);
         let is_limited = gate.standing(host, &caller.request)?.limits().uses.is_some();
-        let leave = |_: &Refusal| self.sessions.abort(id, if is_limited { signers } else { &[] }, true);
+        let leave = |_: &Refusal| self.sessions.abort(id, if is_limited { signers } else { &[] }, Resend::UntilOpened);
         let slots = self.rsa_slots.take(caller.coordinator, job.cost()).inspect_err(leave)?;
         let share = host.shares.read(core).inspect_err(leave)?;
         let release = |contribution| {
@@ -232,7 +238,7 @@ impl<P: Platform> MultipartySigner<P> {
     }
 
     /// Reserves capacity for a session, and gathers its secrets.
-    fn equip(
+    fn prepare_session(
         &self,
         protocol: Multiparty,
         (caller, task): (&Caller, &Task),
@@ -269,8 +275,8 @@ impl<P: Platform> MultipartySigner<P> {
     ) -> Result<Vec<Bytes>, Refusal> {
         let (signers, messages) = call.task.signing().ok_or_else(|| aborted("there is nothing to sign"))?;
         let id = call.session_id(caller.coordinator);
-        let equipped = self.equip(protocol, (caller, &call.task), core);
-        let (slots, signer) = equipped.inspect_err(|_| self.sessions.abort(id, signers, true))?;
+        let prepared = self.prepare_session(protocol, (caller, &call.task), core);
+        let (slots, signer) = prepared.inspect_err(|_| self.sessions.abort(id, signers, Resend::UntilOpened))?;
         let is_recorded = AtomicBool::new(false);
         let release = |contribution| {
             if is_recorded.swap(true, Ordering::Relaxed) {

@@ -6,19 +6,23 @@ use super::access::{ClientAccess, ClientEntry};
 use super::difference::{Difference, Line, Mark};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::Name;
+use crate::base::identity::PublicKey;
 use crate::base::limits;
 use crate::base::wire::{Wire, encode};
-use crate::command::request::{Action, ClientCommand, Command, GrantCommand, LoginCommand, LoginRole, TenantCommand};
+use crate::command::request::{
+    Action, ClientCommand, Command, Grant, GrantCommand, LoginCommand, LoginRole, TenantCommand,
+};
 use crate::model::tenant::Tenant;
 
-/// A named entry before and after a change. With both, the signed request alone shows an approver the difference.
+/// A named entry before and after a change. Because it holds both, the signed request alone shows an approver the
+/// difference.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Delta<T> {
     /// The name of the entry.
     pub name: Name,
-    /// `None` if it is added.
+    /// The entry before the change. `None` if it is added.
     pub before: Option<T>,
-    /// `None` if it is removed.
+    /// The entry after the change. `None` if it is removed.
     pub after: Option<T>,
 }
 crate::wire_struct!(Delta<T: Wire> { name, before, after });
@@ -69,7 +73,8 @@ crate::wire_enum!(Edit {
     5 => Policy(delta),
 });
 
-/// When a command runs within a change. Each finds what it refers to, and removals make room under the quotas.
+/// The stage at which a command runs within an atomic change. In this order each command finds what it refers to, and
+/// removals make room under the quotas first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     NewTenants,
@@ -100,7 +105,8 @@ impl Edit {
             }
             Self::LoginRole(delta) => {
                 let remove = || LoginCommand::RemoveRole(delta.name.clone());
-                let removal = (delta.after.is_none() || is_freed(delta)).then(|| (Stage::Removals, remove().into()));
+                let removal =
+                    (delta.after.is_none() || leaves_tenant(delta)).then(|| (Stage::Removals, remove().into()));
                 let put = delta.after.clone().map(|role| LoginCommand::PutRole { role, replace: true });
                 removal.into_iter().chain(put.map(|put| (Stage::Rules, put.into()))).collect()
             }
@@ -113,7 +119,7 @@ impl Edit {
         }
     }
 
-    /// Checks what can be told without the cluster's state.
+    /// Validates the edit, as far as that is possible without the cluster's state.
     ///
     /// # Errors
     /// `invalid_argument` or `too_large`, naming the entry.
@@ -132,7 +138,7 @@ impl Edit {
             Self::Client(Delta { before, after, .. }) if before == after => "it does not change",
             Self::LoginRole(Delta { before, after, .. }) if before == after => "it does not change",
             Self::Policy(Delta { before, after, .. }) if before == after => "it does not change",
-            Self::Client(delta) if changes_seat(delta) => {
+            Self::Client(delta) if changes_membership(delta) => {
                 "an administrator or operator is appointed, dismissed or given a new identity by a command of its own"
             }
             Self::LoginRole(Delta { name, after: Some(role), .. }) if role.name != *name => "it has another name",
@@ -145,7 +151,7 @@ impl Edit {
         Err(Refusal::new(ErrorCode::InvalidArgument, problem))
     }
 
-    /// What it changes, as a plan and an approver show it.
+    /// The edit as a diff, which plans and approvers are shown.
     #[must_use]
     pub fn difference(&self) -> Difference {
         match self {
@@ -155,7 +161,7 @@ impl Edit {
             Self::LoginRole(delta) => {
                 let mut difference = delta.difference("login role", LoginRole::facts);
                 let loss = || Line { mark: Mark::Removed, text: "its secret ids and sessions".to_owned() };
-                difference.lines.extend(is_freed(delta).then(loss));
+                difference.lines.extend(leaves_tenant(delta).then(loss));
                 difference
             }
             Self::Policy(Delta { name, before, after }) => {
@@ -165,19 +171,23 @@ impl Edit {
     }
 }
 
-/// Whether it would change the signed membership, which takes a link of its own.
-fn changes_seat(Delta { before, after, .. }: &Delta<ClientEntry>) -> bool {
-    let seat = |entry: &Option<ClientEntry>| {
-        entry.as_ref().map(|entry| (entry.key, entry.access.steward_grants())).filter(|(_, roles)| !roles.is_empty())
-    };
-    seat(before) != seat(after)
+/// Whether an edit of a client would change the signed membership, which needs a link of its own.
+fn changes_membership(Delta { before, after, .. }: &Delta<ClientEntry>) -> bool {
+    membership_entry(before.as_ref()) != membership_entry(after.as_ref())
 }
 
-/// Whether a login role leaves its tenant for none. No command does that, so the role is removed and added again.
-fn is_freed(Delta { before, after, .. }: &Delta<LoginRole>) -> bool {
+/// What the signed membership records of a client: its identity, and its grants of `admin` and `operator`.
+fn membership_entry(client: Option<&ClientEntry>) -> Option<(PublicKey, BTreeSet<Grant>)> {
+    client.map(|client| (client.key, client.access.steward_grants())).filter(|(_, grants)| !grants.is_empty())
+}
+
+/// Whether an edit takes a login role out of its tenant without giving it another. No command does that, so the role is
+/// removed and added again.
+fn leaves_tenant(Delta { before, after, .. }: &Delta<LoginRole>) -> bool {
     before.as_ref().zip(after.as_ref()).is_some_and(|(before, after)| before.tenant.is_some() && after.tenant.is_none())
 }
 
+/// The commands that turn the client `before` into `after`, with removals first.
 fn client_commands(client: &Name, before: Option<&ClientEntry>, after: &ClientEntry) -> Vec<Command> {
     let name = || client.clone();
     let key = after.key;
@@ -192,7 +202,8 @@ fn client_commands(client: &Name, before: Option<&ClientEntry>, after: &ClientEn
         Some(_) => {}
     }
 
-    // Roles were granted for the tenant alone. Those that stay are granted again, which takes the right to grant them.
+    // A client that leaves its tenant loses its roles, which were granted for the tenant alone. Those that it should
+    // keep are granted again, which needs the right to grant them.
     let mut left = Vec::from_iter(old.groups.difference(&new.groups));
     let kept = match left.iter().any(|group| Tenant::of_group(group).is_some()) {
         true => ClientAccess { grants: old.steward_grants(), ..ClientAccess::default() },

@@ -56,7 +56,7 @@ fn is_plain_uri(uri: &str) -> bool {
     uri.contains(':') && uri.bytes().all(|byte| byte.is_ascii_graphic()) && !has_dots
 }
 
-/// Like [`allow`], but ignores ASCII case, as host names do.
+/// Checks that a name matches one of the patterns, as [`allow`] does, but ignoring ASCII case, as host names do.
 pub(super) fn allow_any_case(patterns: &Patterns, what: &str, name: &str) -> Checked {
     let lower = name.to_ascii_lowercase();
     let is_covered = patterns.iter().any(|pattern| covers(&pattern.as_str().to_ascii_lowercase(), &lower));
@@ -82,7 +82,7 @@ pub(super) fn admit_alternative_name(rule: &X509, name: &GeneralName) -> Checked
             }
             Err(Violation::from(format!("the IP address {address} is not allowed")))
         }
-        _ => Err(Violation::from("an alternative name is no DNS name, IP address or plain URI")),
+        _ => Err(Violation::from("an alternative name is not a DNS name, IP address or plain URI")),
     }
 }
 

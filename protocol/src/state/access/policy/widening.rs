@@ -1,7 +1,7 @@
-//! Tells whose access a removal or a replacement widens (`docs/spec/policy.md`).
+//! Determines whose access a removal or a replacement widens (`docs/spec/policy.md`).
 //!
-//! It compares rules, not decisions, so it holds for every key, secret and time. It names everybody who gains something,
-//! and may also name some who do not.
+//! The analysis compares rules, not decisions, so it holds for every key, secret and time. It names everybody who gains
+//! something, and may also name some who do not.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -36,7 +36,7 @@ impl From<&AccessState> for AccessRules {
     }
 }
 
-/// Somebody who has rights.
+/// A client or login role that has rights.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Grantee {
     /// A client, with the sessions that it opens for itself.
@@ -63,11 +63,11 @@ pub enum Gain {
     LessForbidden(Name),
     /// A `permit` of this policy may newly apply.
     MorePermitted(Name),
-    /// A role on a pattern.
+    /// The grantee gets a role on a pattern.
     Role {
         /// The name of the role.
         role: &'static str,
-        /// The keys or secrets that it covers.
+        /// The keys or secrets that the role covers.
         pattern: String,
     },
     /// A login role may accept credentials that it refused.
@@ -98,22 +98,22 @@ impl fmt::Display for Gain {
     }
 }
 
-/// Each gain, with those who have it.
+/// Each way in which access widens, with the grantees that gain by it.
 pub type Widened = BTreeMap<Gain, BTreeSet<Grantee>>;
 
 /// Whom a policy may apply to.
 #[derive(Debug, Clone, Default)]
 pub struct Reach {
-    /// Those within the scope of one of its `permit`s.
+    /// The grantees within the scope of one of the policy's `permit`s.
     pub permits: BTreeSet<Grantee>,
-    /// Those within the scope of one of its `forbid`s.
+    /// The grantees within the scope of one of the policy's `forbid`s.
     pub forbids: BTreeSet<Grantee>,
 }
 
 /// A grantee as policies see it.
 struct Principal {
     asker: Asker,
-    /// Its roles, each with a pattern.
+    /// The grantee's roles, each with its pattern.
     roles: BTreeSet<(&'static str, String)>,
 }
 
@@ -124,7 +124,7 @@ impl Principal {
         Self { roles: on_keys.chain(on_data).collect(), asker }
     }
 
-    /// The groups that it is in and `other` is not, and the roles that it has on a pattern and `other` has not.
+    /// The groups and roles that this principal has and `other` lacks. A role on a different pattern counts as lacking.
     fn memberships_beyond(&self, other: Option<&Self>) -> BTreeSet<Membership> {
         let groups =
             self.asker.groups.iter().filter(|group| other.is_none_or(|other| !other.asker.groups.contains(*group)));
@@ -134,7 +134,7 @@ impl Principal {
             .collect()
     }
 
-    /// Those of some statements whose scope includes it.
+    /// The statements whose scope includes this principal.
     fn within<'a>(&self, statements: &'a [StatementEffect]) -> Vec<&'a StatementEffect> {
         let is_login = confinement::is_login(&self.asker);
         let mut memberships = self.memberships_beyond(None);
@@ -149,7 +149,7 @@ struct PolicyChange<'a> {
     name: &'a Name,
     before: Vec<StatementEffect>,
     after: Vec<StatementEffect>,
-    /// Whether its text differs.
+    /// Whether the policy's text differs.
     is_changed: bool,
 }
 
@@ -157,9 +157,6 @@ impl PolicyChange<'_> {
     fn gains(&self, before: &Principal, after: &Principal) -> impl Iterator<Item = Gain> {
         let joined = after.memberships_beyond(Some(before));
         let left = before.memberships_beyond(Some(after));
-        let is_among = |statement: &StatementEffect, others: &[StatementEffect]| {
-            others.iter().any(|other| other.is_same_as(statement))
-        };
         // A statement stops applying exactly where it would start to, were the change undone.
         let forbids_less = (before.within(&self.before).into_iter())
             .any(|old| old.is_forbid() && (old.may_start_to_apply(&left, &joined) || !is_among(old, &self.after)));
@@ -170,6 +167,14 @@ impl PolicyChange<'_> {
     }
 }
 
+fn is_among(statement: &StatementEffect, others: &[StatementEffect]) -> bool {
+    others.iter().any(|other| other.is_same_as(statement))
+}
+
+fn record_gain(widened: &mut Widened, grantee: Grantee, gain: Gain) {
+    widened.entry(gain).or_default().insert(grantee);
+}
+
 impl AccessRules {
     /// Whether a command is of a kind that can widen access by removing or replacing something.
     #[must_use]
@@ -177,7 +182,8 @@ impl AccessRules {
         Self::default().after(command).is_some()
     }
 
-    /// Whose access a command widens by removing or replacing something. What it plainly adds is not listed.
+    /// Whose access a command widens by removing or replacing something. Rights that the command adds explicitly are
+    /// not listed.
     ///
     /// # Errors
     /// [`StoreFault`] when a policy is invalid.
@@ -209,21 +215,29 @@ impl AccessRules {
         Ok(reach)
     }
 
+    fn change_client(&mut self, name: &Name, change: impl FnOnce(&mut ClientAccess)) {
+        if let Some(client) = self.clients.get_mut(name) {
+            change(client);
+        }
+    }
+
+    /// The rules after a command that removes or replaces something. `None` for any other command.
     fn after(&self, command: &Command) -> Option<Self> {
         let mut after = self.clone();
-        let mut change_client = |name: &Name, change: &dyn Fn(&mut ClientAccess)| {
-            after.clients.get_mut(name).into_iter().for_each(change);
-        };
         match command {
             Command::Action(Action::RemoveFromGroup { group, clients }) => {
-                clients.iter().for_each(|name| change_client(name, &|client| client.groups.retain(|own| own != group)));
+                for name in clients {
+                    after.change_client(name, |client| client.groups.retain(|own| own != group));
+                }
             }
             Command::Client(ClientCommand::RemoveGrants { name, grants, data_grants }) => {
-                change_client(name, &|client| client.grants = &client.grants - grants);
-                change_client(name, &|client| client.data_grants = &client.data_grants - data_grants);
+                after.change_client(name, |client| {
+                    client.grants = &client.grants - grants;
+                    client.data_grants = &client.data_grants - data_grants;
+                });
             }
             Command::Login(LoginCommand::SetSubjects { client, subjects }) => {
-                change_client(client, &|client| client.subjects.clone_from(subjects));
+                after.change_client(client, |client| client.subjects.clone_from(subjects));
             }
             Command::Login(LoginCommand::PutRole { role, replace: true }) => {
                 after.login_roles.insert(role.name.clone(), role.clone());
@@ -239,7 +253,7 @@ impl AccessRules {
         Some(after)
     }
 
-    /// Compares the grantees that exist here with what becomes of them, under the named policies.
+    /// Compares each grantee's access before and in `after`, under the policies in `named`.
     fn compare(&self, after: &Self, named: BTreeSet<&Name>) -> Result<Widened, StoreFault> {
         let mut policies = Vec::new();
         for name in named {
@@ -249,9 +263,14 @@ impl AccessRules {
             policies.push(PolicyChange { name, before, after, is_changed });
         }
         let mut widened = Widened::new();
-        let mut note = |grantee: &Grantee, gain| {
-            widened.entry(gain).or_default().insert(grantee.clone());
-        };
+        self.compare_permissions(after, &policies, &mut widened);
+        self.compare_subjects(after, &mut widened);
+        self.compare_login_roles(after, &mut widened);
+        Ok(widened)
+    }
+
+    /// Records who leaves a tenant, gains a role, or gains through one of `policies`.
+    fn compare_permissions(&self, after: &Self, policies: &[PolicyChange<'_>], widened: &mut Widened) {
         let principals_after = after.principals();
         for (grantee, old) in &self.principals() {
             let Some(new) = principals_after.get(grantee) else { continue };
@@ -261,29 +280,39 @@ impl AccessRules {
             let is_changed = old.roles != new.roles || old.asker.groups != new.asker.groups;
             let relevant = policies.iter().filter(|policy| is_changed || policy.is_changed);
             let by_policy = relevant.flat_map(|policy| policy.gains(old, new));
-            left.map(Gain::LeavesTenant).chain(roles).chain(by_policy).for_each(|gain| note(grantee, gain));
+            for gain in left.map(Gain::LeavesTenant).chain(roles).chain(by_policy) {
+                record_gain(widened, grantee.clone(), gain);
+            }
         }
+    }
+
+    /// Records the clients that are unlinked from a subject, and so can approve its requests.
+    fn compare_subjects(&self, after: &Self, widened: &mut Widened) {
         for (name, old) in &self.clients {
-            let unlinked = after.clients.get(name).into_iter().flat_map(|new| &old.subjects - &new.subjects);
-            unlinked.for_each(|subject| note(&Grantee::Client(name.clone()), Gain::ApprovesSubject(subject)));
+            let Some(new) = after.clients.get(name) else { continue };
+            for subject in &old.subjects - &new.subjects {
+                record_gain(widened, Grantee::Client(name.clone()), Gain::ApprovesSubject(subject));
+            }
         }
+    }
+
+    /// Records the login roles that accept more logins or longer sessions, and former brokers that can now approve.
+    fn compare_login_roles(&self, after: &Self, widened: &mut Widened) {
         for (name, old) in &self.login_roles {
             let Some(new) = after.login_roles.get(name) else { continue };
-            let role = Grantee::LoginRole(name.clone());
             if accepts_more(&old.method, &new.method) {
-                note(&role, Gain::MoreLogins);
+                record_gain(widened, Grantee::LoginRole(name.clone()), Gain::MoreLogins);
             }
             if new.ttl_ms > old.ttl_ms || new.max_ttl_ms > old.max_ttl_ms {
-                note(&role, Gain::LongerSessions);
+                record_gain(widened, Grantee::LoginRole(name.clone()), Gain::LongerSessions);
             }
-            // Only a member of a group approves anything.
-            let has_groups =
-                |broker: &&Name| after.clients.get(*broker).is_some_and(|client| !client.groups.is_empty());
-            for broker in old.brokers.difference(&new.brokers).filter(has_groups) {
-                note(&Grantee::Client(broker.clone()), Gain::ApprovesRole(name.clone()));
+            for broker in old.brokers.difference(&new.brokers) {
+                // Only a member of a group approves anything.
+                if after.clients.get(broker).is_some_and(|client| !client.groups.is_empty()) {
+                    record_gain(widened, Grantee::Client(broker.clone()), Gain::ApprovesRole(name.clone()));
+                }
             }
         }
-        Ok(widened)
     }
 
     fn principals(&self) -> BTreeMap<Grantee, Principal> {
@@ -312,8 +341,8 @@ pub fn only_requires_approvals(text: &str) -> bool {
     matches!(compiled, Ok(Ok(statements)) if statements.iter().all(|statement| statement.approval().is_some()))
 }
 
-/// The first stored policy with a `permit` whose scope includes a principal. This decides entries, so its answers are part of
-/// the state version.
+/// The first stored policy with a `permit` whose scope includes a principal. `apply` depends on the answer, so it must
+/// not change within a state version.
 pub(crate) fn permitting_policy(tables: &impl Tables, rights: &Rights) -> Result<Option<String>, StoreFault> {
     let principal = Principal::new(rights.asker.clone(), &rights.data_grants);
     // The compiled set is cached, which matters when many clients leave a tenant in one change.
@@ -330,11 +359,7 @@ pub(crate) fn permitting_policy(tables: &impl Tables, rights: &Rights) -> Result
 /// Whether `new` may accept a credential that `old` refuses.
 fn accepts_more(old: &LoginMethod, new: &LoginMethod) -> bool {
     let (Some(old_rule), Some(new_rule)) = (old.token_rule(), new.token_rule()) else { return old != new };
-    let is_kept = |(claim, allowed): (&String, &BTreeSet<_>)| {
-        new_rule.claims.get(claim).is_some_and(|patterns| patterns.is_subset(allowed))
-    };
-    old.name() != new.name()
-        || !old.has_same_subjects(new)
-        || old_rule.audience != new_rule.audience
-        || !old_rule.claims.iter().all(is_kept)
+    let keeps_claims = (old_rule.claims.iter())
+        .all(|(claim, allowed)| new_rule.claims.get(claim).is_some_and(|patterns| patterns.is_subset(allowed)));
+    old.name() != new.name() || !old.has_same_subjects(new) || old_rule.audience != new_rule.audience || !keeps_claims
 }

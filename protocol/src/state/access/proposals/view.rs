@@ -21,21 +21,21 @@ pub struct ProposalView {
     pub request: SignedRequest,
     /// The requester, or `None` if that client was removed.
     pub client: Option<Name>,
-    /// Name of the key that it is about.
+    /// Name of the key that the proposal is about.
     pub key: Option<Name>,
-    /// When it was proposed, milliseconds since 1970.
+    /// When the proposal was made, milliseconds since 1970.
     pub proposed_ms: u64,
-    /// Until when it can be approved, milliseconds since 1970.
+    /// Until when the proposal can be approved, milliseconds since 1970.
     pub expires_ms: u64,
-    /// Its state.
+    /// The proposal's state.
     pub state: ProposalState,
-    /// The approvals that it requires, all of which must be given.
+    /// The approvals that the proposal requires, all of which must be given.
     pub approvals: BTreeSet<Approval>,
-    /// The number of approvals still needed from each group. Empty unless it is pending.
+    /// The number of approvals still needed from each group. Empty unless the proposal is pending.
     pub missing: BTreeMap<Name, u8>,
-    /// Who approved it.
+    /// Who approved the proposal.
     pub approved: BTreeSet<Name>,
-    /// Who rejected it.
+    /// Who rejected the proposal.
     pub rejected: BTreeSet<Name>,
 }
 crate::wire_struct!(ProposalView {
@@ -51,11 +51,11 @@ crate::wire_struct!(ProposalView {
     rejected,
 });
 
-/// A proposal that something else waits for.
+/// A pending proposal that blocks another operation, such as a key's backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AwaitedApproval {
-    /// Its digest.
+    /// The proposal's digest.
     pub proposal: Digest,
     /// The number of approvals still needed from each group.
     pub missing: BTreeMap<Name, u8>,
@@ -71,7 +71,8 @@ impl AwaitedApproval {
     }
 }
 
-/// The waiting proposals whose requesters still exist, by what `about` says of their commands.
+/// The pending proposals whose requesters still exist, keyed by what `about` returns for their commands. A proposal for
+/// which it returns `None` is left out.
 pub(crate) fn awaited<K: Ord>(
     tables: &impl Tables,
     about: impl Fn(Command) -> Option<K>,
@@ -92,8 +93,8 @@ pub(crate) fn awaited<K: Ord>(
 }
 
 /// The proposals that a client may see, oldest first: its own, and those that involve one of its groups or a ceremony
-/// that it takes part in. `all_of_them`, meant for readers of the audit log, selects every proposal. A suspended client sees
-/// only removals and the ends of suspensions.
+/// that it takes part in. `all_of_them`, meant for readers of the audit log, selects every proposal. A suspended client
+/// sees only removals and the ends of suspensions.
 ///
 /// # Errors
 /// [`StoreFault`] when it cannot be read.
@@ -150,9 +151,9 @@ fn view(tables: &impl Tables, time_ms: u64, record: ProposalRecord) -> Result<Pr
     let name_of = |client: &PublicKey| principals::name_of(tables, client);
     let mut approved = BTreeSet::new();
     let mut rejected = BTreeSet::new();
-    for (client, voice) in &record.voices {
+    for (client, vote) in &record.voices {
         if let Some(name) = name_of(client)? {
-            if *voice != Voice::Against {
+            if *vote != Voice::Against {
                 approved.insert(name)
             } else {
                 rejected.insert(name)

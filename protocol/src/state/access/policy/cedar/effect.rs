@@ -1,4 +1,4 @@
-//! What can be told from the text of a statement: whom it may concern, and which groups and roles make it apply.
+//! Static analysis of a statement: whom it may concern, and which groups and roles make it apply.
 
 use std::collections::BTreeSet;
 
@@ -25,21 +25,26 @@ impl Membership {
         }
     }
 
-    /// From `{"type": …, "id": …}` in Cedar's JSON syntax.
+    /// Parses an entity in Cedar's JSON syntax, `{"type": …, "id": …}`.
     fn of(entity: &Value) -> Option<Self> {
         Self::new(entity.get("type")?.as_str()?, entity.get("id")?.as_str()?)
     }
+
+    /// Parses an expression that is an entity literal.
+    fn of_literal(expression: &Value) -> Option<Self> {
+        Self::of(expression.pointer("/Value/__entity")?)
+    }
 }
 
-/// A statement, prepared for comparing it with another, or one principal's memberships with others.
+/// A statement, analysed so that it can be compared with another, and tested against a change of memberships.
 #[derive(Clone)]
 pub(crate) struct Effect {
     statement: Statement,
-    /// Its syntax tree, without annotations.
+    /// The statement's syntax tree, without annotations.
     tree: Value,
-    /// Being in one of these may make it apply.
+    /// The memberships whose presence may make the statement apply.
     applies_in: BTreeSet<Membership>,
-    /// Not being in one of these may make it apply.
+    /// The memberships whose absence may make the statement apply.
     applies_outside: BTreeSet<Membership>,
 }
 
@@ -71,7 +76,7 @@ impl Effect {
         }
     }
 
-    /// Within any other expression, a membership may work either way.
+    /// Visits an expression whose logic is not analysed. Each membership in it counts in both directions.
     fn visit_opaque(&mut self, expression: &Value) {
         match expression {
             _ if let Some(membership) = Membership::of(expression) => {
@@ -88,45 +93,51 @@ impl Effect {
         self.statement.policy.effect() == cedar_policy::Effect::Forbid
     }
 
-    /// Whether its scope includes a principal, on some resource.
+    /// Whether the statement's scope includes a principal, on some resource.
     pub(crate) fn may_concern(&self, name: &Name, memberships: &BTreeSet<Membership>, is_login: bool) -> bool {
-        let is_within =
-            |entity: &EntityUid| match Membership::new(entity.type_name().basename(), entity.id().unescaped()) {
-                Some(membership) => memberships.contains(&membership),
-                None => entity.id().unescaped() == name.as_str(),
-            };
         let is_in_scope = match &self.statement.principal {
             PrincipalConstraint::Any | PrincipalConstraint::Is(_) => true,
             PrincipalConstraint::Eq(entity)
             | PrincipalConstraint::In(entity)
-            | PrincipalConstraint::IsIn(_, entity) => is_within(entity),
+            | PrincipalConstraint::IsIn(_, entity) => is_principal_in(entity, name, memberships),
         };
         is_in_scope && (!is_login || self.statement.applies_to_logins())
     }
 
-    /// Whether it may newly apply to a principal that joins and leaves these.
+    /// Whether the statement may newly apply to a principal that gains the memberships `joined` and loses `left`.
     pub(crate) fn may_start_to_apply(&self, joined: &BTreeSet<Membership>, left: &BTreeSet<Membership>) -> bool {
         !self.applies_in.is_disjoint(joined) || !self.applies_outside.is_disjoint(left)
     }
 
-    /// Whether both decide every request alike. The schema matters, because a `permit` covers only its actions.
+    /// Whether two statements decide every request alike. The schema matters, because a `permit` covers only the
+    /// actions of its own schema.
     pub(crate) fn is_same_as(&self, other: &Self) -> bool {
-        let waiver = |effect: &Self| -> Option<Waiver> { effect.statement.waiver.clone()?.ok() };
         self.tree == other.tree
-            && waiver(self) == waiver(other)
+            && self.valid_waiver() == other.valid_waiver()
             && (self.is_forbid() || std::ptr::eq(self.statement.language, other.statement.language))
+    }
+
+    fn valid_waiver(&self) -> Option<&Waiver> {
+        self.statement.waiver.as_ref()?.as_ref().ok()
+    }
+}
+
+/// Whether `entity` is the principal `name` itself, or one of its groups or roles.
+fn is_principal_in(entity: &EntityUid, name: &Name, memberships: &BTreeSet<Membership>) -> bool {
+    match Membership::new(entity.type_name().basename(), entity.id().unescaped()) {
+        Some(membership) => memberships.contains(&membership),
+        None => entity.id().unescaped() == name.as_str(),
     }
 }
 
 /// The groups and roles in `principal in ENTITY` or `principal in [ENTITY, …]`.
 fn tested_memberships(expression: &Value) -> Option<Vec<Membership>> {
-    let literal = |operand: &Value| Membership::of(operand.pointer("/Value/__entity")?);
     if expression.pointer("/in/left/Var")? != "principal" {
         return None;
     }
     let right = expression.pointer("/in/right")?;
     match right.get("Set").and_then(Value::as_array) {
-        Some(items) => items.iter().map(literal).collect(),
-        None => Some(vec![literal(right)?]),
+        Some(items) => items.iter().map(Membership::of_literal).collect(),
+        None => Some(vec![Membership::of_literal(right)?]),
     }
 }

@@ -1,7 +1,5 @@
 //! Administrators and operators: the clients that may change the membership.
 
-use std::collections::BTreeMap;
-
 use super::{Membership, refuse};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::Name;
@@ -14,12 +12,12 @@ impl Membership {
     /// Whether `signer` may sign a link for `action`. An administrator may sign any, an operator only changes of nodes.
     #[must_use]
     pub fn accepts(&self, signer: &PublicKey, action: &Action) -> bool {
-        let is_among = |list: &BTreeMap<Name, PublicKey>| list.values().any(|key| key == signer);
-        let of_members = action.properties().about == About::Members;
-        is_among(&self.administrators) || (of_members && is_among(&self.operators))
+        let is_administrator = self.administrators.values().any(|key| key == signer);
+        let is_operator = self.operators.values().any(|key| key == signer);
+        is_administrator || (is_operator && action.properties().about == About::Members)
     }
 
-    /// Whether a client is an administrator or operator.
+    /// Whether a client is an administrator or operator, and so a membership signer.
     #[must_use]
     pub fn is_steward(&self, name: &Name) -> bool {
         self.administrators.contains_key(name) || self.operators.contains_key(name)
@@ -32,7 +30,7 @@ impl Membership {
         }
         let nodes = self.members.iter().map(|(id, member)| (id, &member.key)).chain(&self.departed);
         if let Some((id, _)) = nodes.into_iter().find(|(_, other)| **other == key) {
-            let message = format!("identity {key} is or was that of node {id}; a client makes a new one");
+            let message = format!("identity {key} is or was that of node {id}: a client needs an identity of its own");
             return refuse(ErrorCode::AlreadyExists, message);
         }
         if list.len() >= limits::ADMINISTRATORS {
