@@ -118,7 +118,7 @@ impl Init<'_> {
             }
         }
         if self.peer_bind == self.client_bind || self.peer == self.client {
-            return Err("peers and clients need two addresses".to_owned());
+            return Err("the peer address and the client address must differ".to_owned());
         }
         if self.zone.len() > limits::NAME_BYTES {
             return Err(format!("--zone exceeds the limit of {} bytes", limits::NAME_BYTES));

@@ -283,7 +283,7 @@ impl Operation {
 pub(crate) fn sender(item: &Item) -> Result<EdwardsPoint, Refusal> {
     let point = if let Item::Value(u) = item { prime_order_point(u) } else { None };
     point.ok_or_else(|| {
-        Refusal::new(ErrorCode::InvalidArgument, "the sender's X25519 public key is no point of prime order")
+        Refusal::new(ErrorCode::InvalidArgument, "the sender's X25519 public key is not a point of prime order")
     })
 }
 

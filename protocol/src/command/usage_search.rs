@@ -139,7 +139,7 @@ crate::wire_struct!(UsageMatches { records, next, newest, removed, removed_ms, b
 /// The clients and key names that the replicated state has for some identities and key ids.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Identified {
-    /// The tenures of each identity. They need not cover all of its past.
+    /// The periods in which each identity belonged to a client or session. They need not cover all of its past.
     pub identities: BTreeMap<PublicKey, Vec<Tenure>>,
     /// The names of the requested keys that exist.
     pub keys: BTreeMap<KeyId, Name>,

@@ -29,7 +29,7 @@ pub struct Config {
     pub genesis: Genesis,
     /// The identity that signs requests.
     pub identity: Identity,
-    /// A second credential that co-signs every change and every signing request.
+    /// A second credential that co-signs every request that is not a read.
     pub second_factor: Option<SecondFactor>,
     /// The endpoints (`host:port`), in the order in which they are tried. If empty, the members' addresses are used,
     /// starting at a random one.

@@ -231,7 +231,7 @@ impl<P: Platform> PeerRouter<P> {
                 Err(Refusal::new(ErrorCode::Quarantined, "this node takes no part in the cluster"))
             }
             WorkCall::Position(question) => Ok(WorkAnswer::Position(self.lease.answer_position(from, question).await?)),
-            WorkCall::Withdrawn(request) => self.lease.suspend(&request).map(|_| WorkAnswer::Taken),
+            WorkCall::Withdrawn(request) => self.lease.withdraw_early(&request).map(|_| WorkAnswer::Taken),
             WorkCall::Cosign(note) => Ok(WorkAnswer::Cosigned(self.notary.cosign(&note).await?.to_string())),
             WorkCall::Records(begin, end) => Ok(WorkAnswer::Records(self.maintenance.records_for(begin, end)?)),
         }

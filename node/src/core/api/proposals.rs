@@ -87,7 +87,7 @@ impl<P: Platform> Proposals<P> {
         if is_new && seen == Some(support.boot) {
             return Ok(());
         }
-        let message = "the announced state version is already recorded, or names a boot that this node has not seen";
+        let message = "the announced state version is already recorded, or is not from the member's latest boot";
         Err(Refusal::new(ErrorCode::WrongState, message))
     }
 

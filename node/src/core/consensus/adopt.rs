@@ -290,7 +290,7 @@ fn examine<S: Store>(
     // A forged history may extend the true one, and this node voted for nothing in it.
     let forged = read_adoption(store).map_err(text)?.is_some_and(|adoption| adoption.forged);
     let Some(index) = index.or(forged.then_some(entries)) else {
-        return Err(format!("node {node} has the same history as this one: there is nothing to take over"));
+        return Err(format!("node {node} has the same history as this one: there is nothing to adopt"));
     };
     let signed = signed_entries(store)?;
     if signed > applied || (!forged && continues(&log, last).map_err(text)?) {
@@ -403,7 +403,7 @@ pub async fn adopt<S: Store>(
             while history.next()?.is_some() {}
             let digest = history.end()?;
             if digest != begun {
-                return Err("this node has begun to take over another history: give it the same file again".to_owned());
+                return Err("this node has begun to adopt another history: give it the same file again".to_owned());
             }
             (None, digest)
         }
@@ -426,7 +426,7 @@ pub async fn adopt<S: Store>(
     store.sync().await.map_err(text)?;
     unsigned.map_or(Ok(difference), |index| {
         Err(format!(
-            "entry {index} of the history that was taken over gives Raft voters for whom no administrator signed: \
+            "entry {index} of the adopted history names Raft voters that no administrator authorised: \
              the file is forged. This node will not start until it has adopted the history of another node"
         ))
     })

@@ -25,7 +25,7 @@ use symbolon_protocol::state::proposals::ProposalRecord;
 use symbolon_protocol::state::view::KeyView;
 use symbolon_protocol::table::{StoreFault, read};
 
-use super::lease::{LeaseKeeper, Suspension};
+use super::lease::{EarlyWithdrawal, LeaseKeeper, PositionTrust};
 use super::members::Members;
 use super::peers::Peers;
 use super::positions::{Positions, has_majority};
@@ -90,7 +90,7 @@ impl<P: Platform> Barriers<P> {
     /// Suspends the permission that a request withdraws, here and on all peers, before the request is committed.
     pub(crate) fn announce(self: &Arc<Self>, request: &SignedRequest) {
         // An invalid request is refused when it is proposed.
-        if !matches!(self.lease.suspend(request), Ok(Suspension::Suspended)) {
+        if !matches!(self.lease.withdraw_early(request), Ok(EarlyWithdrawal::Pending)) {
             return;
         }
         for node in self.members.others() {
@@ -301,7 +301,8 @@ impl<P: Platform> Barriers<P> {
 
     async fn try_confirmation(&self, node: NodeId, index: u64) -> Option<SignedPosition> {
         let signed = self.positions.ask(node, index).await?;
-        (self.lease.record_position(&signed).await? && self.positions.is_on_own_history(&signed).await)
+        (self.lease.record_position(&signed).await? == PositionTrust::Trusted
+            && self.positions.is_on_own_history(&signed).await)
             .then_some(signed)
     }
 }

@@ -241,7 +241,7 @@ impl<P: Platform> RaftInbound<P> {
             return Err(Refusal::new(ErrorCode::WrongState, message));
         }
         if !vote.committed && stalls.is_throttled(node, now) {
-            let message = format!("node {node} got repeated votes without making progress, and must wait for more");
+            let message = format!("node {node} made no progress with its last votes, so it gets none for a while");
             return Err(Refusal::new(ErrorCode::WrongState, message));
         }
         Ok(())

@@ -47,11 +47,18 @@ const NO_KEY: u64 = u64::MAX;
 
 /// The effect on this node of a withdrawal that is announced before it is committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Suspension {
-    /// The permission is suspended until the request is applied locally or expires.
-    Suspended,
-    /// The request withdraws nothing that is in use.
+pub(crate) enum EarlyWithdrawal {
+    /// The node refuses the permission until the request is applied locally or expires.
+    Pending,
+    /// The request withdraws nothing that is in use, still needs approvals, or comes from a suspended client.
     NotNeeded,
+}
+
+/// Whether a voter's signed position counts towards a barrier.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum PositionTrust {
+    Trusted,
+    Distrusted,
 }
 
 /// Drives this node's [`Lease`], and tracks withdrawals that are not applied yet.
@@ -120,9 +127,9 @@ impl<P: Platform> LeaseKeeper<P> {
         }
     }
 
-    /// Records a verified position for a barrier and returns whether its signer is trusted; `None` after a store fault.
+    /// Records a verified position for a barrier and returns whether it counts; `None` after a store fault.
     /// A trusted position is stored durably, so that a later rollback of that node is detected.
-    pub(super) async fn record_position(self: &Arc<Self>, signed: &SignedPosition) -> Option<bool> {
+    pub(super) async fn record_position(self: &Arc<Self>, signed: &SignedPosition) -> Option<PositionTrust> {
         let trusted = self.with_lease(|lease, _| Ok(lease.compare_one(signed)))?;
         if trusted && signed.position.node != self.cx.me {
             self.boots
@@ -131,7 +138,7 @@ impl<P: Platform> LeaseKeeper<P> {
                 .ok()?;
             self.cx.store.sync().await.or_stop(&self.cx).ok()?;
         }
-        Some(trusted)
+        Some(if trusted { PositionTrust::Trusted } else { PositionTrust::Distrusted })
     }
 
     /// The voters that equivocated, by signing two histories that conflict. Their statements are ignored.
@@ -243,8 +250,10 @@ impl<P: Platform> LeaseKeeper<P> {
         if !lock(&self.withdrawn).hit(body, self.cx.now_ms()) {
             return Ok(());
         }
-        let message =
-            format!("{} has suspended this permission: its withdrawal is pending", self.members.name_of(self.cx.me));
+        let message = format!(
+            "{} refuses this request: a withdrawal of the permission is pending",
+            self.members.name_of(self.cx.me)
+        );
         Err(Refusal::new(ErrorCode::NotFresh, message))
     }
 
@@ -271,19 +280,19 @@ impl<P: Platform> LeaseKeeper<P> {
         lock(&self.lease).view(now, self.staleness_ms())
     }
 
-    /// Verifies an uncommitted withdrawal and suspends the permission until the request is applied locally or expires.
-    pub(crate) fn suspend(&self, request: &SignedRequest) -> Result<Suspension, Refusal> {
+    /// Verifies an uncommitted withdrawal and refuses the permission until the request is applied locally or expires.
+    pub(crate) fn withdraw_early(&self, request: &SignedRequest) -> Result<EarlyWithdrawal, Refusal> {
         let tables = self.cx.tables();
         let now_ms = self.cx.now_ms();
         let checked = Subject::withdrawn_by(&tables, &self.cx.cluster, now_ms, request).or_stop(&self.cx)?;
-        let Some((verified, subject)) = checked? else { return Ok(Suspension::NotNeeded) };
+        let Some((verified, subject)) = checked? else { return Ok(EarlyWithdrawal::NotNeeded) };
         let mut withdrawn = lock(&self.withdrawn);
         withdrawn.note(&verified, subject);
         // It may have been applied already.
         let body = verified.body();
         let noted = |client: &PublicKey, id: &RequestId| (*client, *id) == (body.client, body.request_id);
         withdrawn.settle(&tables, now_ms, noted).or_stop(&self.cx)?;
-        Ok(Suspension::Suspended)
+        Ok(EarlyWithdrawal::Pending)
     }
 
     /// Nodes whose history differs from this node's, each with an index at which it does.
@@ -329,8 +338,8 @@ impl<P: Platform> LeaseKeeper<P> {
         }
     }
 
-    /// The voters that the lease rests on: those of the applied state, never of a chain that is ahead of it, because a
-    /// barrier counts only the voters from before its entry.
+    /// The voters that the lease rests on: always those of the applied state, even if the node knows a newer
+    /// membership, because a barrier counts only the voters from before its entry.
     fn electorate(&self) -> Result<Voters, StoreFault> {
         let tables = self.cx.tables();
         let version = records::cluster(&tables)?.membership;
@@ -440,15 +449,17 @@ impl<P: Platform> LeaseKeeper<P> {
             }
             None => Vec::new(),
         };
-        let is_used = |version: &&VersionRecord| {
-            key.current == Some(version.number)
-                || purpose.maintains(version.state)
-                || version.is_pending_deletion(self.cx.now_ms())
-        };
-        if versions.iter().filter(is_used).any(|version| version.roster.contains(&self.cx.me)) {
+        if versions.iter().any(|version| self.may_be_used(key, version) && version.roster.contains(&self.cx.me)) {
             self.track_staleness(key);
         }
         Ok(())
+    }
+
+    /// Whether a version can serve requests now or later, so that its holders need a lease for it.
+    fn may_be_used(&self, key: &KeyRecord, version: &VersionRecord) -> bool {
+        key.current == Some(version.number)
+            || key.id.purpose().maintains(version.state)
+            || version.is_pending_deletion(self.cx.now_ms())
     }
 
     /// Whether this node may report its position: it has applied the log it started with, or is fresh without counting

@@ -21,7 +21,7 @@ use symbolon_protocol::table::StoreFault;
 use symbolon_protocol::usage::Decision;
 
 use super::usage::UsageLog;
-use super::use_counts::UseCounter;
+use super::use_counts::{Answer, UseCounter};
 use crate::core::conditions::{Condition, Problem};
 use crate::core::consensus::Consensus;
 use crate::core::consensus::members::Members;
@@ -129,13 +129,13 @@ impl<P: Platform> UsageRecorder<P> {
         let size_before = decision.refused.map(|_| self.log.fill().0);
         self.record(body, decision)?;
         match (decision.used, body.key) {
-            (Some((key, _)), _) => self.counter.count(key, body.client, decision.now_ms, true),
+            (Some((key, _)), _) => self.counter.count(key, body.client, decision.now_ms, Answer::Granted),
             // Only the coordinator counts a refusal, as every holder may refuse the same request. Its key may not
             // exist.
             (None, Some(key)) if decision.refused.is_some() && decision.coordinator == self.cx.me => {
                 // The log ignores a refused request that is replayed.
                 if size_before != Some(self.log.fill().0) && self.cx.key_record(&key).or_stop(&self.cx)?.is_some() {
-                    self.counter.count(key, body.client, decision.now_ms, false);
+                    self.counter.count(key, body.client, decision.now_ms, Answer::Refused);
                 }
             }
             (None, _) => {}

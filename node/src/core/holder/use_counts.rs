@@ -34,8 +34,15 @@ struct Row {
 }
 symbolon_protocol::wire_struct!(Row { hours, last_ms });
 
-/// By key, hour and identity: the counts, and the time of the last use.
+/// The counts that are not stored yet, with the time of the last use, by key, hour and identity.
 type Pending = BTreeMap<(KeyId, u64, PublicKey), (UseCounts, u64)>;
+
+/// How a holder answered a request to use a key.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Answer {
+    Granted,
+    Refused,
+}
 
 pub(crate) struct UseCounter<P: Platform> {
     cx: Arc<NodeContext<P>>,
@@ -49,10 +56,13 @@ impl<P: Platform> UseCounter<P> {
         Arc::new(Self { cx, pending: Mutex::default(), changing: Mutex::default() })
     }
 
-    pub(super) fn count(&self, key: KeyId, client: PublicKey, now_ms: u64, is_granted: bool) {
+    pub(super) fn count(&self, key: KeyId, client: PublicKey, now_ms: u64, answer: Answer) {
         let mut pending = lock(&self.pending);
         let (counts, last_ms) = pending.entry((key, now_ms / HOUR_MS, client)).or_default();
-        *if is_granted { &mut counts.granted } else { &mut counts.refused } += 1;
+        match answer {
+            Answer::Granted => counts.granted += 1,
+            Answer::Refused => counts.refused += 1,
+        }
         *last_ms = now_ms.max(*last_ms);
     }
 

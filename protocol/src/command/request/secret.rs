@@ -60,7 +60,7 @@ pub enum SecretCommand {
         secret: SecretId,
         /// The secret's value, encrypted under the request's key.
         ciphertext: Ciphertext,
-        /// How long the replaced version stays readable, milliseconds. 0 also ends earlier grace periods.
+        /// How long every reader still gets the replaced version, milliseconds. 0 also ends earlier grace periods.
         grace_ms: u64,
         /// Whether the writer chose the key. Otherwise a node named it, and it must be the secret's present or default
         /// key.
@@ -192,7 +192,8 @@ impl SecretCommand {
     }
 }
 
-/// The effect of replacing a secret's current version. Without a grace period, that version becomes unreadable at once.
+/// The effect of replacing a secret's current version. Without a grace period, reading that version takes
+/// `read old secret` at once.
 const fn effect_of_replacing(grace_ms: u64) -> Effect {
     if grace_ms == 0 { Effect::Withdraws } else { Effect::Neutral }
 }

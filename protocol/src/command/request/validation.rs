@@ -21,7 +21,7 @@ pub(crate) struct LargeRequests {
     pub(crate) has_rsa: bool,
     /// Whether an atomic change of access may be large.
     pub(crate) has_atomic_changes: bool,
-    /// Whether the commands of owners may be large.
+    /// Whether delegation commands may be large.
     pub(crate) has_delegation: bool,
     /// Whether a request that stores certificates may be large.
     pub(crate) has_stored_certificates: bool,
@@ -124,7 +124,7 @@ impl SignedRequest {
     }
 
     /// Checks the size of the body. Only a request that stores a secret, labels or certificates, restores an RSA
-    /// version, edits access or comes from an owner may exceed the usual limit, up to `secret_bytes`.
+    /// version, edits access or is a delegation command may exceed the usual limit, up to `secret_bytes`.
     ///
     /// # Errors
     /// `too_large`.

@@ -1,5 +1,5 @@
-//! The coordinator's choice of signers. An aborted session names no culprit, so the choice avoids the nodes that failed
-//! sets share.
+//! The coordinator's choice of signers. An aborted session names no culprit, so the choice avoids the nodes that the
+//! failed sets have in common.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -240,7 +240,7 @@ impl Selection {
         }
     }
 
-    /// The set-up that both nodes report.
+    /// The id of a pair's set-up, if both nodes report the same one.
     fn setup_of(&self, [a, b]: [NodeId; 2]) -> Option<Digest> {
         let reported = |by, with| self.pairs.get(&by)?.setups.get(&with).copied();
         reported(a, b).filter(|id| reported(b, a) == Some(*id))

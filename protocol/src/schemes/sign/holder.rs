@@ -418,7 +418,8 @@ impl Holder {
         match &answer.shares {
             Some(shares) => Ok(shares.clone()),
             None => {
-                Err(Refusal::new(ErrorCode::Overloaded, "the answer to this package is still being computed").into())
+                Err(Refusal::new(ErrorCode::Overloaded, "the answer to this package is not ready, or has failed")
+                    .into())
             }
         }
     }

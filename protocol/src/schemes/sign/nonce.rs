@@ -157,7 +157,7 @@ impl NoncePool {
         if pairs <= limits::OPEN_NONCES && bytes <= OPEN_MESSAGE_BYTES {
             return Ok(());
         }
-        Err(Refusal::new(ErrorCode::Overloaded, "this node has reached its limit of open signing sessions"))
+        Err(Refusal::new(ErrorCode::Overloaded, "this node has reached its limit of open nonces or message bytes"))
     }
 
     /// Reserves `count` sequence numbers that are unique within this boot, and returns the first.

@@ -51,7 +51,7 @@ struct HolderPool {
     next: usize,
     /// The time of the last demand.
     wanted_ms: Option<u64>,
-    /// The shortfall so far: this many more pairs are kept ahead.
+    /// Extra pairs to keep in the pool. The number rises after each shortfall.
     reserve: usize,
     /// Batches in flight: when each was requested, and its size.
     asked: VecDeque<(u64, usize)>,

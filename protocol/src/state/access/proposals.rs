@@ -548,8 +548,8 @@ fn execute(
     Ok(change)
 }
 
-/// Refuses a command that gives rights to a client that was registered after `proposed_ms`. The approvals were meant
-/// for the client that had the name when the proposal was made.
+/// Refuses to give a group, a login role to broker, a second factor, an identity or a shared secret to a client that was
+/// registered after `proposed_ms`. The approvals were meant for the client that had the name at that time.
 fn check_same_grantees(tables: &impl Tables, command: &Command, proposed_ms: u64) -> Result<(), Stop> {
     let named: Vec<&Name> = match command {
         Command::Action(Action::AddToGroup { clients, .. }) => clients.iter().collect(),

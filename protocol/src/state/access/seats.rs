@@ -55,7 +55,7 @@ pub(super) fn take(
     members::change(tables, cx)
 }
 
-/// Refuses a change after which no administrator, apart from `except`, could sign a link.
+/// Refuses a change after which no administrator, apart from `except`, could sign a membership link.
 pub(crate) fn check_some_can_sign(
     tables: &impl Tables,
     membership: &Membership,

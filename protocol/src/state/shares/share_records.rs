@@ -111,8 +111,8 @@ pub struct OperationRecord {
     pub trigger: Trigger,
     /// The current attempt.
     pub ceremony: Ceremony,
-    /// For a generation, the spares that are left, in order. For a redistribution, the nodes that are awaited once it
-    /// commits.
+    /// For a generation, the spares that are left, in order. For a redistribution, the absent nodes that get their
+    /// shares later.
     pub spares: Vec<NodeId>,
     /// Number of the attempt, from 1.
     pub attempt: u32,

@@ -166,8 +166,8 @@ fn appointment(name: &Name, key: PublicKey, grant: Grant, before: Option<&Client
     Step::order(Action::AddClient { name: name.clone(), key, grant }, None, change)
 }
 
-/// Whether a client only gains that a new policy does not yet ask it for approvals. That must be allowed, because the
-/// approvers may be the very administrators that are being appointed.
+/// Whether a gain is only a temporary exemption from a new policy that requires approvals. That must be allowed,
+/// because the approvers may be the very administrators that are being appointed.
 fn is_harmless(gain: &Gain, present: &AccessState, target: &AccessState) -> bool {
     match gain {
         Gain::LessForbidden(policy) if !present.policies.contains_key(policy) => {

@@ -40,7 +40,7 @@ pub(super) const CHUNK_PAUSE: Duration = Duration::from_millis(10);
 const MAX_SPACING: u64 = 4;
 /// The first state version at which the interval also grows with the state. All nodes must sign at the same indices.
 const SPACES_BY_SIZE: u32 = 5;
-/// The bytes of secrets and labels that weigh as much as one holder's share of a key.
+/// When the size of the state is estimated, this many bytes of secrets and labels count as one share of a key.
 const BYTES_PER_SHARE: u64 = 1024;
 
 /// Whether every node takes a snapshot after an entry; `distance` is the genesis interval.
@@ -61,7 +61,7 @@ fn spacing(history: u64, weight: u64) -> u64 {
     (history / 16).min(MAX_SPACING).max(weight).checked_ilog2().map_or(1, |doubled| 1 << doubled)
 }
 
-/// The size of the state, as the number of entries that pay for one copy of it.
+/// Estimates the size of the state, as the number of log entries that cost as much to write as one snapshot.
 fn weight(tables: &impl Tables) -> Result<u64, StoreFault> {
     if records::cluster(tables)?.state_version < SPACES_BY_SIZE {
         return Ok(0);

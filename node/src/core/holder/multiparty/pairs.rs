@@ -239,6 +239,7 @@ impl<P: Platform> PairSetups<P> {
     pub(super) fn accept(self: &Arc<Self>, partner: Partner) -> Result<(), Refusal> {
         let curve = self.curve_with(partner).or_stop(&self.cx)?;
         let mut pairs = lock(&self.pairs);
+        // The inviter logs these refusals, so they are worded from its side.
         let Some((curve, pair)) = curve.zip(pairs.get_mut(&partner)) else {
             return Err(Refusal::new(
                 ErrorCode::WrongState,
