@@ -159,7 +159,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Sender<C, T, S, E> {
             }
             counted("failed");
             if answer == Answer::Gone {
-                tracing::error!(webhook = %self.hook.name, id, "webhook disabled until restart: the receiver answered 410 Gone");
+                tracing::error!(webhook = %self.hook.name, id, "webhook disabled until reload: the receiver answered 410 Gone");
                 return ControlFlow::Break(());
             }
             let pause = attempts.failed(answer, wait);

@@ -259,7 +259,7 @@ fn sizes() {
             ("Tenants", count(TENANTS)),
             ("Name of a tenant", bytes(TENANT_BYTES)),
             ("Mounts", count(MOUNTS)),
-            ("Mounts of a tenant", count(MOUNTS_OF_TENANT)),
+            ("Mounts whose paths have the same first segment", count(MOUNTS_OF_TENANT)),
             ("Login roles", count(LOGIN_ROLES)),
             ("Secret ids of a login role", count(SECRET_IDS)),
             ("Lifetime of a session, unless it is a periodic token", time(SESSION_MS)),

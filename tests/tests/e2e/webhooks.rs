@@ -88,7 +88,7 @@ fn receivers_that_are_old_busy_misconfigured_or_gone() {
     let requests = old.wait_for(2);
     assert_eq!(requests[0], requests[1]);
     assert_eq!(requests[0].0, "POST /?token=x HTTP/1.1");
-    for message in ["seconds=777", "webhook disabled until restart", "CA:FALSE"] {
+    for message in ["seconds=777", "webhook disabled until reload", "CA:FALSE"] {
         wait_until(message, PATIENCE, || cluster.log(1).contains(message));
     }
     assert_eq!((busy.wait_for(1).len(), gone.wait_for(1).len()), (1, 1));

@@ -125,7 +125,7 @@ async fn adoption_reproduces_the_other_state_and_reports_what_is_dropped() {
         assert_eq!((adoption.signed_entries, adoption.unfinished), (ENTRIES, None));
         open_store(&adopter, genesis.cluster_id(), node(2), [2; 16]).await.unwrap();
         let again = adopt_file(&adopter, &genesis, &file).await.unwrap_err();
-        assert!(again.contains("nothing to take over"), "{again}");
+        assert!(again.contains("nothing to adopt"), "{again}");
     }
 }
 
@@ -213,7 +213,7 @@ async fn unauthorised_voters_block_the_start_until_another_adoption() {
         export(&forger, &genesis, node(1), &mut file).unwrap();
         let refused = adopt_file(&adopter, &genesis, &file).await.unwrap_err();
         assert!(
-            refused.contains(&format!("entry {forged_at} ")) && refused.contains("no administrator signed"),
+            refused.contains(&format!("entry {forged_at} ")) && refused.contains("no administrator authorised"),
             "{refused}"
         );
         let refused = open_store(&adopter, genesis.cluster_id(), node(2), [2; 16]).await.unwrap_err();
