@@ -36,14 +36,16 @@ impl AccessKey {
 /// The settings that the agent reads, each with its line number.
 type Profile = BTreeMap<&'static str, (usize, Zeroizing<String>)>;
 
-/// The access keys, each after the line number of its id. Profiles without one, such as those that assume a role, are skipped.
+/// The access keys, each with the line number of its id. Profiles without one, such as those that assume a role, are
+/// skipped.
 pub(super) fn parse(text: &str) -> Result<Vec<(usize, AccessKey)>, String> {
     let keys =
         profiles(text)?.iter().filter_map(|profile| access_key(profile).transpose()).collect::<Result<Vec<_>, _>>()?;
     if keys.is_empty() { Err(format!("no profile has an `{ID}`")) } else { Ok(keys) }
 }
 
-/// Line by line, because the parser keeps no line numbers, and takes a line without `=` for the start of the next name.
+/// Parses the profiles line by line, because the parser keeps no line numbers, and takes a line without `=` for the
+/// start of the next name.
 fn profiles(text: &str) -> Result<Vec<Profile>, String> {
     let mut profiles = Vec::new();
     let mut profile = Profile::new();

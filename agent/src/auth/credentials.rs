@@ -1,4 +1,5 @@
-//! Tokens and AWS access keys. One from a file maps to a client identity, and one that the agent issued to a session.
+//! Tokens and AWS access keys. A credential from a file maps to a client identity, and one that the agent issued maps
+//! to a session.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -26,7 +27,7 @@ const HINT: &str = "`symbolon-agent --init DIR` writes examples";
 
 #[derive(Default)]
 pub(crate) struct Credentials {
-    /// By hash, so that the time of a lookup says nothing about a token.
+    /// The tokens from files, by hash, so that the time of a lookup reveals nothing about a token.
     tokens: HashMap<[u8; 32], Arc<Minter>>,
     access_keys: HashMap<String, (AccessKey, Arc<Backend>)>,
     sessions: Sessions,
@@ -34,20 +35,20 @@ pub(crate) struct Credentials {
     delegators: Vec<Arc<Delegator>>,
 }
 
-/// Whoever showed a valid token.
+/// A caller who presented a valid token.
 pub(crate) struct Bearer {
     pub(crate) backend: Arc<Backend>,
-    /// Issues its child tokens.
+    /// Issues the caller's child tokens.
     pub(crate) minter: Arc<Minter>,
-    /// `None` for a token from a file.
+    /// The token's session; `None` for a token from a file.
     pub(crate) session: Option<Session>,
     pub(crate) purpose: Purpose,
-    /// For a delegated session.
+    /// The token's policies and login, if it is a delegated session.
     pub(crate) delegate: Option<Arc<Delegate>>,
 }
 
 impl Bearer {
-    /// The owner whose root token it has: one from a file, or a child without policies.
+    /// The owner, if this token has all of an owner's rights: it is from a file, or is a child without policies.
     pub(crate) fn as_owner(&self) -> Option<&Arc<Delegator>> {
         self.minter.delegator.as_ref().filter(|_| self.delegate.is_none())
     }
@@ -97,7 +98,7 @@ impl Credentials {
         backend: &Arc<Backend>,
         delegator: Option<&Arc<Delegator>>,
     ) -> Result<(), String> {
-        // A public key has the form of a token from `--init`, so only its file's name or its value can give it away.
+        // A public key looks like a token from `--init`, so it is recognised only by its file's name or by its value.
         let is_public = path.extension() == Some("pub".as_ref());
         let public_key = backend.client().identity().to_string();
         for Token { line: number, text: token, resembles } in token_file::parse(text)? {
@@ -167,7 +168,8 @@ impl Credentials {
         self.by_token(token).await
     }
 
-    /// `None` unless the token is in a file, or belongs to a session that the cluster still knows.
+    /// Looks a token up. Returns `None` unless the token is in a file, or belongs to a session that the cluster still
+    /// knows.
     pub(crate) async fn by_token(&self, token: &str) -> Result<Option<Bearer>, Error> {
         let Some(minter) = self.file_token(token) else { return self.by_session(Purpose::Token, token).await };
         note_caller(|| minter.file_accessor(), None);
@@ -188,7 +190,7 @@ impl Credentials {
         self.sessions.is_foreign(token)
     }
 
-    /// Whether a log must not show a text. A token as short as a word cannot be told from one.
+    /// Whether a text may be a token, and so must not be logged. A token as short as a word cannot be recognised.
     pub(crate) fn looks_like_token(&self, text: &str) -> bool {
         text.len() >= SHORT_TOKEN
             && (self.file_token(text).is_some() || (!text.contains('/') && sessions::contains_token(text)))
@@ -232,7 +234,8 @@ impl Credentials {
     }
 }
 
-/// The first token that a call looks up is its caller's. A later one is only a parameter.
+/// Records the caller for the audit log. Only the first token that a call looks up is the caller's: a later one is a
+/// parameter.
 fn note_caller(accessor: impl FnOnce() -> String, session: Option<&Session>) {
     audit::note(|entry| {
         if entry.accessor.is_none() {

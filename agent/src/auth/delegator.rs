@@ -18,7 +18,7 @@ use super::revised::Revised;
 use crate::backend::{Age, Backend, Cache};
 use crate::base::config::IssuerSettings;
 
-/// A list does not say at which revision it was read, so that of the groups is also read again this often.
+/// How often the groups are read again, whatever the revision: a list does not say at which revision it was read.
 const GROUPS_MS: u64 = 60_000;
 const ALIAS_CHANGED: &str = "the alias of one of the token's groups was changed or deleted: log in again";
 
@@ -26,20 +26,21 @@ type Policies = Arc<[Arc<Policy>]>;
 
 pub(crate) struct Delegator {
     backend: Arc<Backend>,
-    /// Whatever decides a delegated call is read through this, so that no single node can widen it.
+    /// A backend whose reads a majority confirms. Every input to a delegated call's decision is read through it, so
+    /// that no single node can widen access.
     pub(crate) majority: Arc<Backend>,
     revision: Cache<(), u64>,
     compiler: Compiler,
     policies: Revised<BTreeSet<Name>, u64, Policies>,
     groups: Revised<(), (u64, u64), Arc<Vec<ExternalGroup>>>,
-    /// By the identity of a session. They never change.
+    /// The entity alias of each session, by the session's identity. An alias never changes.
     aliases: Revised<[u8; 32], (), Option<Arc<Alias>>>,
     pub(crate) methods: Methods,
 }
 
-/// What makes a session a member of groups, and fills its templates.
+/// The data that determines a session's groups, and fills its group templates.
 struct Membership {
-    /// All of the owner's.
+    /// All of the owner's groups.
     groups: Arc<Vec<ExternalGroup>>,
     alias: Arc<Alias>,
 }
@@ -54,7 +55,7 @@ impl Membership {
     }
 }
 
-/// Those of an owner's groups that an entity joined at its login.
+/// The owner's groups that an entity joined at its login.
 pub(crate) fn groups_of<'a>(
     groups: &'a [ExternalGroup],
     entity: &'a Entity,
@@ -62,12 +63,12 @@ pub(crate) fn groups_of<'a>(
     groups.iter().filter(|group| entity.groups.contains_key(&group.id))
 }
 
-/// The name of a group's alias, if that is at this mount. Vault ignores its case.
+/// The lower-case name of a group's alias, if the alias is at this mount. Vault ignores its case.
 pub(crate) fn folded_alias(group: &ExternalGroup, mount: &Name) -> Option<String> {
     group.alias.as_ref().filter(|alias| alias.mount == *mount).map(|alias| folded_name(&alias.name))
 }
 
-/// Whether a read of an owner's records failed because the client is none.
+/// Whether a read of an owner's records failed because the client is not an owner.
 pub(crate) fn is_no_owner(error: &Error) -> bool {
     matches!(error.code(), ErrorCode::PermissionDenied | ErrorCode::UnknownClient | ErrorCode::InvalidArgument)
 }
@@ -90,7 +91,7 @@ impl Delegator {
         &self.backend
     }
 
-    /// Its records and sessions, as `client` may see and change them.
+    /// The owner's records and sessions, accessed with the rights of `client`.
     pub(crate) async fn seen_by(&self, client: Client) -> Result<Delegations, Error> {
         let Some(caller) = self.majority.caller(Age::Recent).await? else {
             let message = "policies and auth methods need state version 4: run `symbolon cluster upgrade`";
@@ -99,12 +100,12 @@ impl Delegator {
         Ok(Delegations::new(client, Name::new(&caller.label).map_err(Refusal::from)?))
     }
 
-    /// The same under its own identity.
+    /// The owner's records and sessions, accessed with its own identity.
     pub(crate) async fn own(&self) -> Result<Delegations, Error> {
         self.seen_by(self.backend.patient_client()).await
     }
 
-    /// Warns if the cluster does not take it for an owner. That may change, so the agent serves all the same.
+    /// Warns if the cluster does not consider this identity an owner. The agent serves anyway, because that may change.
     pub(crate) async fn warn_unless_owner(self: Arc<Self>) {
         if let Err(error) = async { self.own().await?.show(BTreeSet::new()).await }.await
             && is_no_owner(&error)
@@ -113,35 +114,36 @@ impl Delegator {
         }
     }
 
-    /// The same as a majority of the voters has them.
+    /// The owner's records and sessions, with reads that a majority of the voters confirms.
     pub(crate) async fn confirmed(&self) -> Result<Delegations, Error> {
         self.seen_by(self.backend.client().by_majority()).await
     }
 
-    /// The revision of its policies and groups, as it was at most a second ago.
+    /// The revision of the owner's policies and groups, as it was at most a second ago.
     async fn revision(&self) -> Result<u64, Error> {
         let current = || async { Ok(Some(self.confirmed().await?.show(BTreeSet::new()).await?.revision)) };
         Ok(self.revision.get(&(), Age::Recent, current).await?.unwrap_or(u64::MAX))
     }
 
-    /// Whether its policies may grant administration.
+    /// Whether the owner has allowed its policies to grant administration.
     pub(crate) async fn is_administered_by_policy(&self) -> Result<bool, Error> {
         Ok(Box::pin(self.confirmed().await?.administration()).await?.is_some())
     }
 
-    /// Its external groups, as they were at most a second ago.
+    /// The owner's external groups, as they were at most a second ago.
     pub(crate) async fn groups(&self) -> Result<Arc<Vec<ExternalGroup>>, Error> {
         let revision = (self.revision().await?, now_ms() / GROUPS_MS);
         let fetch = || async { Ok((revision, Arc::new(self.confirmed().await?.groups().await?))) };
         self.groups.get(&(), revision, fetch).await
     }
 
-    /// What the login of a session, or of its first ancestor, has established.
+    /// The entity alias from the login of a session, or of its oldest ancestor.
     pub(crate) async fn alias(&self, identity: PublicKey, delegate: &Delegate) -> Result<Option<Arc<Alias>>, Error> {
         let Some(login) = &delegate.login else { return Ok(None) };
         let fetch = || async {
             let records = self.confirmed().await?;
-            // A session ends with its mount. So if it still has an entity, the accessor was not that of a later mount.
+            // A session ends with its mount. So if it still has an entity, the accessor cannot be that of a newer
+            // mount.
             let Some(accessor) = records.accessor(&login.mount).await? else { return Ok(((), None)) };
             match records.entity(identity).await {
                 Err(error) if error.code() == ErrorCode::NotFound => {
@@ -153,7 +155,7 @@ impl Delegator {
         self.aliases.get(identity.as_bytes(), (), fetch).await
     }
 
-    /// `None` unless a session has logged in, and the owner has groups.
+    /// The group membership of a session. `None` unless it has logged in and the owner has groups.
     async fn membership(&self, identity: PublicKey, delegate: &Delegate) -> Result<Option<Membership>, Error> {
         let Some(login) = &delegate.login else { return Ok(None) };
         let groups = self.groups().await?;
@@ -183,7 +185,7 @@ impl Delegator {
         Ok(Acl::new(policies, &Facts { alias: alias.as_deref(), groups }))
     }
 
-    /// Those of some policies that exist.
+    /// The compiled policies with these names. Names without a policy are skipped.
     async fn policies(&self, names: &BTreeSet<Name>) -> Result<Policies, Error> {
         self.policies.get(names, self.revision().await?, || self.fetch_policies(names)).await
     }
@@ -203,11 +205,14 @@ impl Delegator {
                 }
             }
         }
-        // Leaving it out could leave a denial out.
-        let compile = |(name, text): (&Name, &String)| {
-            let unreadable = |problem| format!("this agent cannot enforce policy `{}`: {problem}", shown_name(name));
-            self.compiler.compile(text).map_err(|problem| Error::new(ErrorCode::PermissionDenied, unreadable(problem)))
-        };
-        Ok((revision, texts.iter().map(compile).collect::<Result<_, _>>()?))
+        let mut policies = Vec::new();
+        for (name, text) in &texts {
+            // Skipping a policy that does not compile could skip a `deny`, so the token is refused instead.
+            policies.push(self.compiler.compile(text).map_err(|problem| {
+                let message = format!("this agent cannot enforce policy `{}`: {problem}", shown_name(name));
+                Error::new(ErrorCode::PermissionDenied, message)
+            })?);
+        }
+        Ok((revision, policies.into()))
     }
 }

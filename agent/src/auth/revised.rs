@@ -1,4 +1,4 @@
-//! Values that hold until a revision moves on. Simultaneous callers share one fetch.
+//! A cache whose values are valid until a revision advances. Concurrent callers share one fetch.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -10,7 +10,7 @@ const CAPACITY: usize = 4096;
 
 type Slot<R, V> = Arc<tokio::sync::Mutex<Option<(R, V)>>>;
 
-/// By a key `K`, a value `V` and the revision `R` at which it was read.
+/// Maps each key `K` to a value `V` and the revision `R` at which it was read.
 pub(super) struct Revised<K, R, V>(Mutex<HashMap<K, Slot<R, V>>>);
 
 impl<K, R, V> Default for Revised<K, R, V> {
@@ -20,7 +20,7 @@ impl<K, R, V> Default for Revised<K, R, V> {
 }
 
 impl<K: Hash + Eq + Clone, R: Ord, V: Clone> Revised<K, R, V> {
-    /// The value at this revision or a later one. The former value lives until `fetch` has its successor.
+    /// The value at this revision or a later one. The old value is kept alive until `fetch` returns the new one.
     pub(super) async fn get<F: Future<Output = Result<(R, V), Error>>>(
         &self,
         key: &K,

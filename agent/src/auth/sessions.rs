@@ -1,5 +1,5 @@
-//! The tokens of sessions (`docs/spec/logins.md`). The private key of a session follows from its token and from the identity of the
-//! agent, so agents keep no state, and a token is useless without one.
+//! The tokens of sessions (`docs/spec/logins.md`). The private key of a session is derived from its token and from the
+//! identity of the agent, so agents keep no state, and a token is useless without one.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -22,10 +22,10 @@ const PREFIX: &str = "sym.";
 const HINT_BYTES: usize = 8;
 const NONCE_BYTES: usize = 20;
 const TAG_BYTES: usize = 17;
-/// What the accessor of a token from a file starts with. That of any other token is its session's identity.
+/// The prefix of the accessor of a token from a file. Any other token's accessor is its session's identity.
 pub(crate) const FILE_ACCESSOR: &str = "file.";
 const FILE_ACCESSOR_BYTES: usize = 12;
-/// Sessions whose caches are kept, in each of two generations.
+/// The most sessions whose caches are kept, in each of two generations.
 const RECENT: usize = 2048;
 
 type Hint = [u8; HINT_BYTES];
@@ -75,14 +75,15 @@ pub(super) fn contains_token(text: &str) -> bool {
 pub(crate) struct Minter {
     owner: Arc<Backend>,
     key: Secret,
-    /// Names it in its tokens.
+    /// Identifies this minter in the tokens that it issues.
     hint: Hint,
-    /// If the configuration marks the identity as an owner.
+    /// The owner's state, if the configuration marks the identity as an owner.
     pub(crate) delegator: Option<Arc<Delegator>>,
 }
 
 impl Minter {
-    /// `parent` is the hash of a token from a file, whose children thus end with it; or nothing for a broker.
+    /// Creates a minter. `parent` is the hash of a token from a file, so that its children end with it, or empty for a
+    /// broker.
     pub(crate) fn new(owner: &Arc<Backend>, parent: &[u8], delegator: Option<Arc<Delegator>>) -> Arc<Self> {
         let key = mac(owner.token_secret(), &[owner.client().trust().cluster().as_bytes(), parent]);
         let hint = mac(&key, &[b"hint"]).first_chunk().copied().unwrap_or_default();
@@ -106,7 +107,8 @@ impl Minter {
         (self.token(purpose, &nonce), identity)
     }
 
-    /// Names the token from a file whose children it issues. It is keyed, so it does not help to guess a weak token.
+    /// The accessor of the token from a file whose children this minter issues. It is a keyed hash, so it does not help
+    /// to guess a weak token.
     pub(crate) fn file_accessor(&self) -> String {
         let digest = mac(&self.key, &[b"accessor"]);
         format!("{FILE_ACCESSOR}{}", hex::encode(digest.get(..FILE_ACCESSOR_BYTES).unwrap_or_default()))
@@ -134,11 +136,11 @@ impl Minter {
     }
 }
 
-/// Finds the session that a token stands for. Whether that is still valid is for the cluster to say.
+/// Finds the session that a token stands for. The cluster decides whether the session is still valid.
 #[derive(Default)]
 pub(crate) struct Sessions {
     minters: HashMap<Hint, Arc<Minter>>,
-    /// By the hash of their token: the newer generation, then the older.
+    /// The recently used sessions, by the hash of their token: the newer generation, then the older.
     recent: Mutex<[HashMap<[u8; 32], Arc<Backend>>; 2]>,
 }
 
@@ -147,7 +149,7 @@ impl Sessions {
         self.minters.insert(minter.hint, Arc::clone(minter));
     }
 
-    /// Whether a token looks like a session's, but is none that this agent accepts as a bearer token.
+    /// Whether a token looks like a session's, but this agent does not accept it as a bearer token.
     pub(crate) fn is_foreign(&self, token: &str) -> bool {
         token.starts_with(PREFIX)
             && [Purpose::Token].into_iter().chain(Purpose::DELEGATED).all(|purpose| self.find(purpose, token).is_none())

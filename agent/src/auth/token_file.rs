@@ -29,10 +29,10 @@ const PREFIXES: [(&str, &str); 11] = [
 const AGE_RECIPIENT_BYTES: usize = 62;
 /// How the names of settings that hold a credential end.
 const CREDENTIAL_NAMES: [&str; 4] = ["token", "secret", "password", "key"];
-/// A shorter name in capitals is too likely at the start of a password.
+/// The least length of a variable's name. A shorter run of capitals is too likely at the start of a password.
 const VARIABLE_BYTES: usize = 4;
 const PASSWORD_BYTES: usize = 12;
-/// How much of its end decides whether text is random, so that a prefix does not count.
+/// How many bytes at the end of a text decide whether it is random, so that a prefix does not count.
 const RANDOM_BYTES: usize = 20;
 /// Random base64 has 12 capitals and digits in `RANDOM_BYTES` on average. A name in camel case has one for each word.
 const RANDOM_CAPITALS_AND_DIGITS: usize = 5;
@@ -40,7 +40,7 @@ const RANDOM_CAPITALS_AND_DIGITS: usize = 5;
 const BASE64_LINE_BYTES: [usize; 2] = [64, 76];
 const WRAPPED: &str = "the end of wrapped base64; write a token on one line";
 const SETTING: &str = "a setting; write a token without a name";
-/// A shorter token can be guessed.
+/// The length below which a token can be guessed.
 pub(super) const SHORT_TOKEN: usize = 16;
 
 /// A line that is accepted as a token.
@@ -77,7 +77,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Token<'_>>, String> {
         [first, _, ..] if ["token", "tokens"].iter().any(|heading| first.text.eq_ignore_ascii_case(heading)) => {
             refuse(first, "a heading; start a comment with `#`")
         }
-        // It is no chance if every line resembles the same thing.
+        // If every line resembles the same thing, that is not a coincidence.
         [first @ Token { resembles: Some(kind), .. }, _, ..]
             if tokens.iter().all(|token| token.resembles == first.resembles) =>
         {
@@ -196,7 +196,7 @@ fn is_name(text: &str, is_letter: fn(&char) -> bool) -> bool {
         && text.chars().all(|c| is_letter(&c) || c.is_ascii_digit() || matches!(c, '_' | '-' | '.'))
 }
 
-/// The lines that are neither blank nor comments, trimmed, each after its number.
+/// The lines that are neither blank nor comments, trimmed, each with its number.
 pub(super) fn numbered_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
 }

@@ -1,4 +1,4 @@
-//! Compiles each text of a policy once, however many tokens have it and whatever other policies change.
+//! Compiles each policy text once, however many tokens use it and whichever other policies change.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -19,7 +19,8 @@ struct Compiled {
 }
 
 impl Compiler {
-    /// It compiles under the lock, so that simultaneous callers do not each do so.
+    /// Returns the compiled policy. It holds the lock while compiling, so that concurrent callers do not repeat the
+    /// work.
     pub(crate) fn compile(&self, text: &str) -> Result<Arc<Policy>, String> {
         let digest = Sha256::digest(text).into();
         let mut compiled = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -36,7 +37,7 @@ impl Compiler {
         Ok(policy)
     }
 
-    /// How many texts it has compiled.
+    /// The number of texts compiled so far.
     #[cfg(test)]
     pub(crate) fn count(&self) -> usize {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).count

@@ -25,18 +25,18 @@ use self::rules::Rules;
 use self::template::Filled;
 pub(crate) use self::template::{Alias, Facts};
 
-/// The name of the policy that tokens have unless they are made without it.
+/// The name of the policy that every token gets unless its creator opts out.
 pub(crate) const DEFAULT: &str = "default";
 /// What Vault calls an owner's own rights. No policy has this name.
 pub(crate) const ROOT: &str = "root";
 
-/// The rules of all policies of one token. The policies are shared, and not merged, so it is cheap to make.
+/// The rules of all policies of one token. The policies are shared, and not merged, so an `Acl` is cheap to build.
 #[derive(Debug)]
 pub(crate) struct Acl {
     policies: Arc<[Arc<Policy>]>,
     /// The rules whose templates are filled.
     filled: Rules,
-    /// The most that is allowed where a rule that is not filled would apply, whatever its priority.
+    /// An upper bound on the capabilities wherever an unfilled template would apply, whatever its priority.
     ceilings: Vec<(Pattern, Capabilities)>,
 }
 
@@ -48,7 +48,7 @@ impl Acl {
             match template.fill(facts) {
                 Filled::Literally(pattern) => filled.push((pattern, *capabilities)),
                 _ if capabilities.is_denial() => ceilings.push((template.all_it_might_cover(), *capabilities)),
-                // In Vault it could hide a wider rule that allows more.
+                // In Vault, this rule could override a wider one that allows more.
                 Filled::OnlyInVault(pattern) => ceilings.push((pattern, *capabilities)),
                 Filled::Not => {}
             }
@@ -56,7 +56,7 @@ impl Acl {
         Self { policies, filled: Rules::of(filled), ceilings }
     }
 
-    /// For a token that has not logged in.
+    /// The ACL of a token that has not logged in, so that no template is filled.
     #[cfg(test)]
     pub(crate) fn of(policies: impl IntoIterator<Item = Policy>) -> Self {
         Self::new(policies.into_iter().map(Arc::new).collect(), &Facts::default())
@@ -91,7 +91,7 @@ impl Acl {
         self.ceilings.iter().any(|(pattern, _)| pattern.matches(path))
     }
 
-    /// What the rules without a wildcard say of a path.
+    /// The capabilities that the rules without a wildcard give at a path.
     pub(crate) fn exact(&self, path: &str) -> Option<Capabilities> {
         self.tables().filter_map(|rules| rules.exact(path)).reduce(Capabilities::union)
     }

@@ -3,13 +3,14 @@
 use std::cmp::{Ordering, Reverse};
 use std::fmt;
 
-/// Patterns sort by their priority, the most specific last.
+/// The path of a rule. Patterns sort by priority, the most specific last.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Pattern {
-    /// Without the final `*`.
+    /// The path without a final `*`.
     text: String,
     is_prefix: bool,
-    /// Vault takes a `+` at the start of any segment for a sign of wildcards, and ranks the pattern by its first `+`.
+    /// Whether any segment starts with `+`. Vault then treats the pattern as having wildcards, and ranks it by its
+    /// first `+`.
     has_plus: bool,
 }
 
@@ -32,7 +33,7 @@ impl Pattern {
         self.text.starts_with(text)
     }
 
-    /// The one path that it matches, if it has no wildcard.
+    /// The one path that the pattern matches, if it has no wildcard.
     pub(super) fn exact(&self) -> Option<&str> {
         (!self.is_prefix && !self.has_plus).then_some(&self.text)
     }
@@ -52,7 +53,7 @@ impl Pattern {
         self.is_prefix || segments.next().is_none()
     }
 
-    /// Whether it matches some path below a folder, which ends with a slash.
+    /// Whether the pattern matches some path below a folder, which ends with a slash.
     pub(super) fn reaches(&self, folder: &str) -> bool {
         let mut wanted = self.text.split('/');
         let enters =
@@ -60,7 +61,7 @@ impl Pattern {
         (enters && wanted.next().is_some()) || (self.is_prefix && self.matches(folder))
     }
 
-    /// Whether some path matches both.
+    /// Whether some path matches both patterns.
     pub(super) fn overlaps(&self, other: &Self) -> bool {
         let mut ours = self.text.split('/').peekable();
         let mut theirs = other.text.split('/').peekable();
@@ -81,8 +82,8 @@ impl Pattern {
         }
     }
 
-    /// Vault's five rules: the first wildcard comes later, there is no final `*`, there are fewer `+`, the pattern is
-    /// longer, and it is later in the alphabet.
+    /// The sort key, by Vault's five rules. A pattern wins if its first wildcard comes later, it has no final `*`, it
+    /// has fewer `+`, it is longer, or it is later in the alphabet.
     fn priority(&self) -> impl Ord {
         let first_wildcard = self.text.find('+').filter(|_| self.has_plus).unwrap_or(self.text.len());
         let plus_segments = self.text.split('/').filter(|segment| *segment == "+").count();

@@ -8,7 +8,7 @@ use super::rules::Rules;
 use super::syntax::{self, Node};
 use super::template::Template;
 
-/// Vault's own `default` policy has templates below these that the agent does not know. It is taken all the same.
+/// The paths under which unknown templates are accepted, because Vault's own `default` policy has such templates.
 const LENIENT: [&str; 2] = ["identity/", "cubbyhole/"];
 const NEVER_FILLED: &str = "no token fills its template, since there is no identity store";
 
@@ -20,9 +20,9 @@ pub(crate) enum Capability {
     List,
     Patch,
     Read,
-    /// Of snapshots, which the agent does not load.
+    /// Recovering from snapshots, which the agent does not load.
     Recover,
-    /// To events, which the agent does not send.
+    /// Subscribing to events, which the agent does not send.
     Subscribe,
     Sudo,
     Update,
@@ -54,7 +54,7 @@ impl Capabilities {
         Self(self.0 | more.0)
     }
 
-    /// What both allow. It is a denial if either is.
+    /// The capabilities that both sets allow, or a denial if either is one.
     pub(crate) fn within(self, ceiling: Self) -> Self {
         if self.is_denial() || ceiling.is_denial() { Self::of(&[Capability::Deny]) } else { Self(self.0 & ceiling.0) }
     }
@@ -80,7 +80,7 @@ impl Capabilities {
         self.0 != 0 && !self.has(Capability::Deny)
     }
 
-    /// As `sys/capabilities` lists them.
+    /// The names of the capabilities, as `sys/capabilities` lists them.
     pub(crate) fn names(self) -> Vec<&'static str> {
         let allowed = NAMES.into_iter().filter(|(capability, _)| self.allows(*capability)).map(|(_, name)| name);
         if self.allows_any() { allowed.collect() } else { vec!["deny"] }
@@ -93,7 +93,8 @@ pub(crate) struct Policy {
     pub(super) templates: Vec<(Template, Capabilities)>,
     /// The paths that do not match what they seem to, and why.
     pub(super) mistakes: Vec<(String, &'static str)>,
-    /// A fault in a rule on groups. A stored text may have one, since groups were not always served, and a new one may not.
+    /// An error in a rule on groups. It is tolerated in a stored policy, which may predate groups, and refused in a new
+    /// one.
     pub(crate) fault: Option<String>,
 }
 
@@ -140,12 +141,12 @@ impl Policy {
         Ok(Self { rules: Rules::of(rules), templates, mistakes, fault })
     }
 
-    /// Whether its rules depend on who has logged in.
+    /// Whether the policy's rules depend on who has logged in.
     pub(crate) fn is_templated(&self) -> bool {
         self.templates.iter().any(|(template, _)| template.has_known_variable())
     }
 
-    /// Whether it has a template that an agent of 0.4.0 refuses.
+    /// Whether the policy has a template that an agent of release 0.4.0 refuses.
     pub(crate) fn needs_version_5(&self) -> bool {
         self.templates.iter().any(|(template, _)| !is_lenient(&template.with("x")))
     }

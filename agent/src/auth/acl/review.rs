@@ -34,7 +34,7 @@ const ADMINISTRATION: [(&str, &[Capability]); 21] = [
     ("auth/token/renew-accessor", &[Update]),
     ("auth/token/revoke-accessor", &[Update]),
 ];
-/// The same in an auth mount.
+/// The administrative paths within an auth mount, and the capabilities that some call there needs.
 const IN_MOUNT: [(&str, &[Capability]); 3] =
     [("config", &[Read, Update]), ("role", &[List]), ("role/*", &[Read, List, Create, Update, Delete])];
 
@@ -52,7 +52,7 @@ pub(super) fn mistake(path: &str) -> Option<&'static str> {
     } else if path.is_empty() || whole.any(|one| matches!(one, "" | "." | "..")) {
         "no request has a segment that is empty, `.` or `..`"
     } else if path.trim() != path {
-        "the blank at its start or end is part of it"
+        "the space at its start or end is part of it"
     } else {
         return None;
     })
@@ -60,6 +60,23 @@ pub(super) fn mistake(path: &str) -> Option<&'static str> {
 
 fn grants(pattern: &Pattern, allowed: Capabilities, path: &str, needed: &[Capability]) -> bool {
     needed.iter().any(|one| allowed.allows(*one)) && pattern.overlaps(&Pattern::unchecked(path))
+}
+
+/// Whether a pattern can match a path below `auth/`, and is not confined to `auth/token/`.
+fn reaches_auth_mounts(pattern: &Pattern) -> bool {
+    !pattern.starts_with("auth/token/") && pattern.reaches("auth/")
+}
+
+/// Whether a rule allows an administrative call, either outside the auth mounts or in one of `mounts`.
+fn is_administrative(pattern: &Pattern, allowed: Capabilities, mounts: &[&str]) -> bool {
+    let future_mount = (pattern.starts_with("auth/") && !pattern.starts_with("auth/token/")).then_some("+");
+    let mut mounts = mounts.iter().copied().chain(future_mount);
+    ADMINISTRATION.iter().any(|(path, needed)| grants(pattern, allowed, path, needed))
+        || (pattern.reaches("auth/") && mounts.any(|mount| administers_mount(pattern, allowed, mount)))
+}
+
+fn administers_mount(pattern: &Pattern, allowed: Capabilities, mount: &str) -> bool {
+    IN_MOUNT.iter().any(|(path, needed)| grants(pattern, allowed, &format!("auth/{mount}/{path}"), needed))
 }
 
 impl Policy {
@@ -71,30 +88,22 @@ impl Policy {
 
     /// Whether the review depends on which auth mounts exist.
     pub(crate) fn concerns_auth_mounts(&self) -> bool {
-        let is_beside_tokens = |pattern: &Pattern| !pattern.starts_with("auth/token/") && pattern.reaches("auth/");
-        !self.accessors().is_empty() || self.widest_rules().any(|(pattern, _)| is_beside_tokens(&pattern))
+        !self.accessors().is_empty() || self.widest_rules().any(|(pattern, _)| reaches_auth_mounts(&pattern))
     }
 
     /// The patterns of the rules that allow a call which takes administration by policy. `mounts` are the paths of the
     /// auth mounts. A rule that starts with `auth/` also counts for a mount of one segment that is not enabled yet.
     pub(crate) fn administrative_patterns(&self, mounts: &[&str]) -> BTreeSet<String> {
-        let is_administrative = |(pattern, allowed): &(Pattern, Capabilities)| {
-            let later = (pattern.starts_with("auth/") && !pattern.starts_with("auth/token/")).then_some("+");
-            let is_in = |mount: &str| {
-                IN_MOUNT.iter().any(|(path, needed)| grants(pattern, *allowed, &format!("auth/{mount}/{path}"), needed))
-            };
-            ADMINISTRATION.iter().any(|(path, needed)| grants(pattern, *allowed, path, needed))
-                || (pattern.reaches("auth/") && mounts.iter().copied().chain(later).any(is_in))
-        };
-        self.widest_rules().filter(is_administrative).map(|(pattern, _)| pattern.to_string()).collect()
+        let rules = self.widest_rules().filter(|(pattern, allowed)| is_administrative(pattern, *allowed, mounts));
+        rules.map(|(pattern, _)| pattern.to_string()).collect()
     }
 
-    /// The accessors that its templates name.
+    /// The auth mount accessors that the policy's templates name.
     pub(crate) fn accessors(&self) -> BTreeSet<&str> {
         self.templates.iter().flat_map(|(template, _)| template.accessors()).collect()
     }
 
-    /// The names and ids in its templates that none of these groups has.
+    /// The group names and ids in the policy's templates that match none of `groups`.
     pub(crate) fn unknown_groups(&self, groups: &[ExternalGroup]) -> BTreeSet<&str> {
         self.templates.iter().flat_map(|(template, _)| template.unknown_groups(groups)).collect()
     }

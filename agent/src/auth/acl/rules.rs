@@ -7,11 +7,11 @@ use super::policy::Capabilities;
 
 type Rule = (Pattern, Capabilities);
 
-/// No two of them have the same pattern.
+/// A set of rules, no two of which have the same pattern.
 #[derive(Debug)]
 pub(super) struct Rules {
     exact: HashMap<String, Rule>,
-    /// The most specific last.
+    /// The rules with wildcards, the most specific last.
     wildcards: Vec<Rule>,
 }
 
@@ -45,7 +45,7 @@ impl Rules {
         self.wildcards.iter().rfind(|(pattern, _)| pattern.matches(path))
     }
 
-    /// Whether the rule with this very pattern denies.
+    /// Whether the rule with exactly this pattern says `deny`.
     pub(super) fn denies(&self, pattern: &Pattern) -> bool {
         let rule = match pattern.exact() {
             Some(path) => self.exact.get(path),

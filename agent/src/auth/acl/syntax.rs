@@ -1,7 +1,8 @@
-//! The text of a policy as a tree, from HCL or JSON. A repeated key is kept: the rule that would be lost may deny.
+//! The text of a policy as a tree, from HCL or JSON. A repeated key is kept, because dropping it could drop a `deny`.
 //!
-//! Vault reads HCL 1, where line breaks and commas mean nothing, and the parser reads HCL 2. So [`Layout`] first moves
-//! those. It also keeps from the parser the expressions and the depth that no policy has, which could exhaust the stack.
+//! Vault reads HCL 1, where line breaks and commas mean nothing, and the parser reads HCL 2. So [`Layout`] first
+//! normalises those. It also refuses expressions and deep nesting, which no policy needs and which could exhaust the
+//! parser's stack.
 
 use std::fmt;
 
@@ -84,7 +85,7 @@ fn of_expression(expression: &Expression) -> Node {
 #[derive(Default)]
 struct Layout {
     text: String,
-    /// For each of its lines, where that began in the policy.
+    /// For each line of the normalised text, the line of the original policy on which it began.
     source_lines: Vec<usize>,
     /// The brackets that are open.
     open: Vec<char>,
@@ -149,7 +150,7 @@ const fn is_word(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_'
 }
 
-/// The length of the blank, comment, string, word or punctuation that a text starts with.
+/// The length of the white space, comment, string, word or punctuation that a text starts with.
 fn token_length(text: &str) -> Result<usize, &'static str> {
     let until = |is_end: fn(char) -> bool| text.find(is_end).unwrap_or(text.len());
     match text.chars().next() {

@@ -1,5 +1,5 @@
-//! The path of a rule with `{{identity...}}` in it. Whoever logs in may choose the values, so none is more than one literal
-//! part of a segment.
+//! The path of a rule with `{{identity...}}` in it. Whoever logs in may choose the values, so each value must be
+//! literal text within one segment.
 
 use symbolon_client::delegation::{Entity, ExternalGroup, GroupSettings};
 use symbolon_files::escape::excerpt;
@@ -10,18 +10,19 @@ const UNBALANCED: &str = "unbalanced templating characters";
 const NO_STORE: &str = "there is no identity store: use `identity.entity.aliases.ACCESSOR.name` or \
                         `identity.entity.aliases.ACCESSOR.metadata.KEY`, with an accessor from `vault auth list`";
 
-/// What a login at one auth mount has established.
+/// An entity alias: the identity that a login at one auth mount has established.
 #[derive(Debug)]
 pub(crate) struct Alias {
     pub(crate) accessor: String,
     pub(crate) entity: Entity,
 }
 
-/// What fills the templates of one token. Its own metadata is not among it, since whoever creates a token chooses that.
+/// The values that fill the templates of one token. The token's own metadata is excluded, because its creator chooses
+/// it.
 #[derive(Default)]
 pub(crate) struct Facts<'a> {
     pub(crate) alias: Option<&'a Alias>,
-    /// Those of which it is a member.
+    /// The groups of which the token's entity is a member.
     pub(crate) groups: Vec<&'a ExternalGroup>,
 }
 
@@ -40,7 +41,7 @@ enum Variable {
     },
     OfGroupWithId(String, Field),
     OfGroupNamed(String, Field),
-    /// No token has a value for it.
+    /// A variable for which no token has a value.
     Unknown,
 }
 
@@ -85,16 +86,16 @@ impl Variable {
     }
 }
 
-/// What becomes of a template for one token.
+/// The result of filling a template for one token.
 pub(super) enum Filled {
     Literally(Pattern),
-    /// A value is no literal part of a segment. Some release of Vault makes this pattern of it.
+    /// A value is not literal text within one segment. Some Vault releases would fill it in, and get this pattern.
     OnlyInVault(Pattern),
     /// A value is missing.
     Not,
 }
 
-/// Vault 2 too fills in no value that has a wildcard anywhere.
+/// Whether a value is literal text within one segment. Vault 2 also refuses values that contain a wildcard.
 fn is_literal(value: &str) -> bool {
     !matches!(value, "" | "." | "..") && !value.contains(['/', '*', '+'])
 }
@@ -127,7 +128,7 @@ impl Template {
         Ok(template)
     }
 
-    /// One that no token fills.
+    /// A template that no token fills.
     pub(super) fn unknown(path: &str) -> Self {
         let start = path.split("{{").next().unwrap_or_default().to_owned();
         Self { start, rest: vec![(Variable::Unknown, String::new())] }
@@ -150,12 +151,12 @@ impl Template {
         if are_literal { Filled::Literally(pattern) } else { Filled::OnlyInVault(pattern) }
     }
 
-    /// Matches every path that it matches with any values.
+    /// A pattern that matches every path that the template could match, with any values.
     pub(super) fn all_it_might_cover(&self) -> Pattern {
         Pattern::unchecked(&format!("{}*", self.start.trim_end_matches('+')))
     }
 
-    /// Matches every path that it matches with literal values.
+    /// A pattern that matches every path that the template could match with literal values.
     pub(super) fn widest(&self) -> Pattern {
         let path = self.with("{{");
         let mut segments = Vec::from_iter(path.split('/').map(|one| if one.contains("{{") { "+" } else { one }));
@@ -165,7 +166,7 @@ impl Template {
         Pattern::unchecked(&segments.join("/"))
     }
 
-    /// The accessors that it names.
+    /// The auth mount accessors that the template names.
     pub(super) fn accessors(&self) -> impl Iterator<Item = &str> {
         self.rest.iter().filter_map(|(variable, _)| match variable {
             Variable::OfAlias { accessor, .. } => Some(accessor.as_str()),
@@ -173,7 +174,7 @@ impl Template {
         })
     }
 
-    /// The names and ids in it that none of these groups has.
+    /// The group names and ids in the template that match none of `groups`.
     pub(super) fn unknown_groups(&self, groups: &[ExternalGroup]) -> Vec<&str> {
         let named = self.rest.iter().filter_map(|(variable, _)| match variable {
             Variable::OfGroupWithId(id, _) if groups.iter().all(|group| group.id.as_str() != id) => Some(id),

@@ -28,7 +28,7 @@ use crate::base::config::{ConsoleSettings, LoginSettings};
 use crate::base::files::read_secret;
 use crate::base::metrics::{METRICS, Outcome};
 
-/// What an agent without a broker answers.
+/// The refusal of a login at an agent that has no broker.
 pub(crate) const NO_BROKER: &str = "this agent serves no logins: start it with --broker, or configure [login]";
 const UNKNOWN_ROLE: &str = "there is no such login role, or this agent is not its broker";
 
@@ -39,9 +39,9 @@ pub(crate) struct Login<'a> {
     /// A signed token or a secret id.
     pub(crate) credential: &'a str,
     pub(crate) nonce: Nonce<'a>,
-    /// For a login through STS.
+    /// The STS parameters, for a login through STS.
     pub(crate) web_identity: Option<WebIdentity<'a>>,
-    /// For one of Vault's logins: its path below `auth/`.
+    /// The path below `auth/`, for a login through Vault's API.
     pub(crate) mount: Option<&'a str>,
     /// For a sign-in by browser: what the issuer's UserInfo endpoint says.
     pub(crate) user_info: Option<Value>,
@@ -53,7 +53,8 @@ impl<'a> Login<'a> {
     }
 }
 
-/// Without these claims a role can only refuse, so a failure is no more than logged.
+/// Fetches the claims of the UserInfo endpoint. A failure is only logged, because missing claims can only make a role
+/// refuse.
 pub(crate) async fn user_info(issuer: &SignIn, tokens: &Tokens) -> Option<Value> {
     let warn = |error: &Error| tracing::warn!("cannot get a user's further claims: {}", escape::line(error.message()));
     issuer.user_info(tokens).await.inspect_err(warn).ok().flatten()
@@ -63,7 +64,7 @@ pub(crate) async fn user_info(issuer: &SignIn, tokens: &Tokens) -> Option<Value>
 pub(crate) struct Opened {
     pub(crate) role: Arc<LoginRoleRecord>,
     pub(crate) subject: String,
-    /// How long it lasts unless it is renewed.
+    /// How long the session lasts unless it is renewed.
     pub(crate) ttl: Duration,
 }
 
@@ -78,11 +79,11 @@ pub(crate) struct Broker {
     logins: Arc<Batcher<LogIn>>,
     issuers: Issuers,
     roles: Cache<Name, Arc<LoginRoleRecord>>,
-    /// The roles that it brokers. Asking for any other counts against one limit.
+    /// The login roles of this broker. Attempts at all other roles share one limit.
     listed: Mutex<HashSet<Name>>,
-    /// Whether that list is recent.
+    /// Tracks whether `listed` is recent.
     listing: Cache<(), ()>,
-    /// The warnings about its set-up that it has logged.
+    /// The configuration warnings that were already logged.
     warned: Mutex<HashSet<String>>,
     limits: Limits,
     pub(crate) console: Option<ConsoleLogin>,
@@ -135,7 +136,7 @@ impl Broker {
         Box::pin(self.limited(peer, role, find)).await
     }
 
-    /// Whether it may broker a role of this name; `None` if it cannot find out.
+    /// Whether this agent brokers a login role of this name; `None` if it cannot find out.
     pub(crate) async fn has_role(&self, name: &str) -> Option<bool> {
         match self.role(name, Age::Recent).await {
             Ok(_) => Some(true),
@@ -144,7 +145,7 @@ impl Broker {
         }
     }
 
-    /// The role of a login at a mount that names none.
+    /// The role to use when a login at `mount` names none.
     pub(crate) fn default_role(&self, mount: &str) -> Option<&str> {
         self.issuers.default_role(mount)
     }
@@ -155,7 +156,7 @@ impl Broker {
         Ok((self.issuers.of_role(&role, &issuer)?, audience))
     }
 
-    /// The application with which the people of a role sign in for a Vault token.
+    /// The OIDC application with which users of a role sign in for a Vault token.
     pub(crate) async fn sign_in(&self, peer: IpAddr, role: &str) -> Result<SignIn, Failure> {
         let (issuer, client_id) = self.application(peer, role).await?;
         let secret = client_secret(&issuer.settings)?;
@@ -163,7 +164,7 @@ impl Broker {
         Ok(issuer.sign_in(&client_id, secret.as_ref().map(|secret| secret.as_str()), scope).await?)
     }
 
-    /// The same for the console.
+    /// The OIDC application with which users sign in to the console.
     pub(crate) async fn console_sign_in(&self, peer: IpAddr, console: &ConsoleLogin) -> Result<SignIn, Failure> {
         let ConsoleLogin { settings, client_secret } = console;
         let (issuer, client_id) = self.application(peer, &settings.role).await?;
@@ -186,6 +187,11 @@ impl Broker {
         (network(peer), Name::new(role).ok().filter(|role| self.is_listed(role)))
     }
 
+    /// Counts a failed login, and returns whether its source is still within the limit.
+    fn admits_failure(&self, peer: IpAddr, role: &str) -> bool {
+        self.limits.logins.admits_failure(self.source(peer, role), Instant::now())
+    }
+
     fn is_listed(&self, role: &Name) -> bool {
         self.listed.lock().unwrap_or_else(PoisonError::into_inner).contains(role)
     }
@@ -196,32 +202,44 @@ impl Broker {
         }
     }
 
-    /// An unknown role is not named: it may be a misplaced secret.
+    /// Logs a failed login. An unknown role is not named, because it may be a misplaced secret.
     fn logged(&self, peer: IpAddr, role: &str, failure: Failure) -> Failure {
         let shown = self.source(peer, role).1.map_or_else(|| "an unknown role".to_owned(), |role| role.to_string());
         tracing::warn!("a login as {shown} from {peer} failed: {}", escape::line(&failure.to_string()));
         failure
     }
 
-    /// Runs a step with what is cached. Within the limit, a refusal is logged, and first checked against the cluster's
-    /// state: the role may just have been changed.
+    /// Runs `step` with cached data. If it is refused and the source is within its limit, runs it again with fresh
+    /// data, because the role may just have changed, and logs a failure.
     async fn limited<T, F: Future<Output = Result<T, Failure>>>(
         &self,
         peer: IpAddr,
         role: &str,
         step: impl Fn(Age) -> F,
     ) -> Result<T, Failure> {
-        let is_within_limit = || self.limits.logins.admits_failure(self.source(peer, role), Instant::now());
         match step(Age::Recent).await {
             Ok(done) => return Ok(done),
             Err(Failure::Unavailable(error)) if is_outdated(&error) => {}
             Err(failure @ (Failure::IssuerDown(_) | Failure::Unavailable(_))) => {
-                return Err(if is_within_limit() { self.logged(peer, role, failure) } else { failure });
+                return Err(if self.admits_failure(peer, role) { self.logged(peer, role, failure) } else { failure });
             }
-            Err(_) if is_within_limit() => {}
+            Err(_) if self.admits_failure(peer, role) => {}
             Err(_) => return Err(Failure::Limited),
         }
         step(Age::Fresh).await.map_err(|failure| self.logged(peer, role, failure))
+    }
+
+    /// Fetches the names of the login roles, and warns of configured issuers that none of them uses.
+    async fn list_roles(&self) -> Result<(), Error> {
+        let records = self.minter.owner().client().login_roles().await?;
+        let rules = records.iter().filter_map(|record| record.role.method.token_rule());
+        for url in self.issuers.unused_entries(rules.map(|rule| rule.issuer.as_str())) {
+            let url = escape::excerpt(url);
+            self.warn_once(format!("[[login.issuer]] {url} is not used: no login role has this issuer"));
+        }
+        let names = records.into_iter().map(|record| record.role.name).collect();
+        *self.listed.lock().unwrap_or_else(PoisonError::into_inner) = names;
+        Ok(())
     }
 
     async fn role(&self, name: &str, age: Age) -> Result<Arc<LoginRoleRecord>, Failure> {
@@ -230,18 +248,7 @@ impl Broker {
         let client = self.minter.owner().client();
         // A mistyped role id may be a secret, and so must not reach the nodes' logs.
         if !self.is_listed(&name) {
-            let list = || async {
-                let records = client.login_roles().await?;
-                let rules = records.iter().filter_map(|record| record.role.method.token_rule());
-                for url in self.issuers.unused_entries(rules.map(|rule| rule.issuer.as_str())) {
-                    let url = escape::excerpt(url);
-                    self.warn_once(format!("[[login.issuer]] {url} is not used: no login role has this issuer"));
-                }
-                let names = records.into_iter().map(|record| record.role.name).collect();
-                *self.listed.lock().unwrap_or_else(PoisonError::into_inner) = names;
-                Ok(Some(()))
-            };
-            self.listing.get(&(), age, list).await?;
+            self.listing.get(&(), age, || async { self.list_roles().await.map(Some) }).await?;
             self.is_listed(&name).then_some(()).ok_or_else(unknown)?;
         }
         let ask = || async {
@@ -299,7 +306,7 @@ impl Broker {
             let message = "the agent has a `token_review`, but no [[login.issuer]] whose `url` is this role's issuer";
             return Err(Failure::IssuerDown(Error::new(ErrorCode::Unreachable, message)));
         }
-        // Last, so that strangers cause no requests.
+        // This check comes last, so that unauthenticated callers cause no requests to the API server.
         if let Some(review) = &settings.token_review {
             Reviewer::of(review).user(login.credential.trim(), &expected.audiences).await?;
         }
@@ -316,7 +323,7 @@ impl Broker {
 }
 
 fn no_token() -> Failure {
-    Failure::Refused("this login role takes a secret id, and no token".to_owned())
+    Failure::Refused("this login role takes a secret id, not a token".to_owned())
 }
 
 /// Whether the cluster refused a session because the role has changed since it was read.

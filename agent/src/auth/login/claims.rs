@@ -9,12 +9,12 @@ use symbolon_protocol::internal::{check_subject, glob_matches};
 use super::failure::{Failure, refused};
 use super::jwt::Nonce;
 
-/// From here on, different numbers share one floating-point value.
+/// The magnitude from which different integers share one floating-point value.
 const INEXACT_FLOAT: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
 
 /// What a role requires of a token's claims.
 pub(in crate::auth) struct Rule<'a> {
-    /// All of them must be met.
+    /// The bounds on claims, all of which must be met.
     pub(in crate::auth) bounds: Vec<Bound<'a>>,
     pub(in crate::auth) globs: Globs,
     pub(in crate::auth) scalars: Scalars,
@@ -51,9 +51,9 @@ pub(in crate::auth) enum Globs {
 /// How a claim that is a number or a boolean is read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::auth) enum Scalars {
-    /// As its text, also for the subject.
+    /// The value is compared as text, and may be the subject.
     AsText,
-    /// It equals only a value of its own type. A number matches only if it is an integer, and not in a list.
+    /// The value equals only a value of its own type. A number matches only if it is an integer, and not in a list.
     Typed,
 }
 
@@ -61,8 +61,8 @@ pub(in crate::auth) enum Scalars {
 #[derive(Clone, Copy)]
 pub(in crate::auth) enum Party<'a> {
     Any,
-    /// It is no audience of the token but one of these. An ID token lists its own application in `aud`. In other tokens,
-    /// such as those of Google's service accounts, `azp` names the caller.
+    /// If `azp` is among the token's audiences, it must be one of these. An ID token lists its own application in
+    /// `aud`. In other tokens, such as those of Google's service accounts, `azp` names the caller.
     NoOtherAudience(&'a [&'a str]),
     /// The token is an ID token of this application (OpenID Connect Core, 3.1.3.7).
     Application(&'a str),
@@ -71,28 +71,29 @@ pub(in crate::auth) enum Party<'a> {
 /// How the claim `email` is read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::auth) enum Email {
-    /// The case of its domain is ignored. A rule that relies on it refuses a token whose `email_verified` is false.
+    /// The claim is an address, whose domain is compared without case. A rule that relies on it refuses a token whose
+    /// `email_verified` is false.
     Address,
     LikeAnyClaim,
 }
 
-/// What counts where the UserInfo endpoint and the token both have a claim.
+/// Which value counts if the UserInfo endpoint and the token both have a claim.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::auth) enum UserInfo {
     TokenWins,
-    /// The token's own value must meet the bounds too, and names the subject.
+    /// The UserInfo value counts. The token's own value must meet the bounds too, and names the subject.
     Wins,
 }
 
 /// A token that meets a rule.
 pub(in crate::auth) struct Accepted {
     pub(in crate::auth) subject: String,
-    /// With those of the UserInfo endpoint.
+    /// The token's claims, merged with those of the UserInfo endpoint.
     pub(in crate::auth) claims: Value,
 }
 
 impl<'a> Location<'a> {
-    /// A text that starts with a slash is a pointer.
+    /// Parses a claim's name, or a JSON pointer if the text starts with a slash.
     pub(in crate::auth) fn of(text: &'a str) -> Self {
         if text.starts_with('/') { Self::Pointer(text) } else { Self::Name(text) }
     }
@@ -120,7 +121,7 @@ impl std::fmt::Display for Location<'_> {
 }
 
 impl<'a> Rule<'a> {
-    /// `audiences` are those for which the role takes tokens.
+    /// The rule of a login role that accepts tokens for `audiences`.
     pub(super) fn of_login_role(role: &'a TokenRule, audiences: &'a [&'a str]) -> Self {
         let mut bounds = Vec::new();
         for (name, patterns) in &role.claims {
@@ -216,7 +217,7 @@ impl<'a> Rule<'a> {
         }
         match claim.and_then(text).filter(|subject| check_subject(subject).is_ok()) {
             Some(subject) => Ok(subject),
-            None => refused(format!("{location} is missing, or unfit as a subject")),
+            None => refused(format!("{location} is missing, or is not a valid subject")),
         }
     }
 }
@@ -272,7 +273,7 @@ fn is_about(user_info: &Value, claims: &Value) -> bool {
     user_info.get("sub").is_some_and(|sub| claims.get("sub") == Some(sub))
 }
 
-/// Adds the claims that only the UserInfo endpoint has, if it speaks of the same subject.
+/// Adds the claims that only the UserInfo endpoint has, if they are about the same subject.
 fn add_user_info(claims: &mut Value, user_info: Option<&Value>) {
     let user_info = user_info.filter(|info| is_about(info, claims));
     let (Some(claims), Some(Value::Object(more))) = (claims.as_object_mut(), user_info) else { return };
@@ -281,9 +282,11 @@ fn add_user_info(claims: &mut Value, user_info: Option<&Value>) {
     if !claims.contains_key("email") && more.contains_key("email") {
         claims.remove("email_verified");
     }
-    // Only the signed token says which sign-in it belongs to.
-    let is_taken = |name: &str| name != "nonce" && !(has_other_email && name == "email_verified");
-    for (name, value) in more.iter().filter(|(name, _)| is_taken(name)) {
+    for (name, value) in more {
+        // Only the signed token says which sign-in it belongs to.
+        if name == "nonce" || (has_other_email && name == "email_verified") {
+            continue;
+        }
         claims.entry(name).or_insert_with(|| value.clone());
     }
 }

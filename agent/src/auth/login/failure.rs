@@ -4,12 +4,12 @@ use symbolon_client::Error;
 
 use crate::base::metrics::Outcome;
 
-/// Why a login failed. The broker has logged it, unless it is one of too many.
+/// Why a login failed. The broker has logged it, unless the source is over its limit.
 pub(crate) enum Failure {
     Refused(String),
-    /// A newer token may work.
+    /// The token has expired; a newer one may work.
     Expired(String),
-    /// The credential is good, and what the request asks for is not.
+    /// The credential is valid, but the request's parameters are not.
     Invalid(String),
     Limited,
     IssuerDown(Error),

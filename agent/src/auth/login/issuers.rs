@@ -22,9 +22,9 @@ use crate::base::files::read_secret;
 
 /// How long a key that the issuer has withdrawn is still accepted.
 const MAX_AGE: Duration = Duration::from_secs(300);
-/// The same while the keys cannot be fetched.
+/// How long the cached keys are still accepted while the issuer cannot be reached.
 const OUTAGE: Duration = Duration::from_secs(3600);
-/// Anybody can send a token under an unknown key, so that causes no more frequent fetches.
+/// The least time between fetches, because anybody can trigger one by sending a token with an unknown key.
 const MIN_PAUSE: Duration = Duration::from_secs(2);
 /// Where a Kubernetes API server has its keys.
 const KUBERNETES_KEYS: &str = "/openid/v1/jwks";
@@ -46,7 +46,7 @@ pub(in crate::auth) struct Issuer {
     /// The keys that an auth mount lists itself.
     listed: Option<Keys>,
     fetched: Mutex<Fetched>,
-    /// Held during a fetch.
+    /// Held during a fetch, so that only one runs at a time.
     turn: tokio::sync::Mutex<()>,
     discovery: tokio::sync::Mutex<Option<(Result<Discovery, Error>, Instant)>>,
 }
@@ -66,7 +66,7 @@ impl Issuer {
         Arc::new(Self { settings, listed, fetched: Mutex::default(), turn, discovery })
     }
 
-    /// Checks the files of its keys and secrets.
+    /// Checks the key and secret files that the settings name.
     pub(in crate::auth) fn check(settings: &IssuerSettings) -> Result<(), Error> {
         settings.token_review.iter().try_for_each(|review| bearer(&review.token_file).map(drop))?;
         client_secret(settings)?;
@@ -77,7 +77,7 @@ impl Issuer {
         self.settings.web()
     }
 
-    /// An application of this issuer.
+    /// The OIDC application with this client id at this issuer.
     pub(in crate::auth) async fn sign_in(
         &self,
         client_id: &str,
@@ -109,7 +109,7 @@ impl Issuer {
         }
     }
 
-    /// Its endpoints for signing in.
+    /// The issuer's discovery document, with its endpoints for signing in.
     async fn discovery(&self) -> Result<Discovery, Error> {
         let mut known = self.discovery.lock().await;
         let is_recent = |(found, at): &(Result<Discovery, Error>, Instant)| {
@@ -122,7 +122,7 @@ impl Issuer {
         known.insert(latest).0.clone()
     }
 
-    /// The keys after another fetch, if one is allowed yet. It fails while the issuer is down.
+    /// Fetches the keys again, unless the last fetch was too recent, and returns them. Fails while the issuer is down.
     pub(super) async fn refreshed(&self) -> Result<Keys, Failure> {
         let _turn = self.turn.lock().await;
         if self.fetched().tried.is_none_or(|at| at.elapsed() >= MIN_PAUSE) {
@@ -161,7 +161,8 @@ impl Issuer {
         self.usable(&document).map_err(|problem| Error::new(ErrorCode::InvalidArgument, problem))
     }
 
-    /// The bearer token goes only to the issuer's own origin, since whoever gets it can use it.
+    /// Fetches the keys from a discovered URL. The bearer token is sent only to the issuer's own origin, because
+    /// whoever gets it can use it.
     async fn fetch_discovered(&self, web: &Web, jwks_uri: &str) -> Result<Value, Error> {
         let url = &self.settings.url;
         if web.authorization.is_none() || origin(jwks_uri) == origin(url) {
@@ -191,7 +192,7 @@ impl Issuer {
         keys.map_err(|problem| Error::file("use", path, &std::io::Error::other(problem)))
     }
 
-    /// The keys of a set that verify tokens. Each other one is logged when it first appears.
+    /// The keys of a set that can verify tokens. Each unusable key is logged when it first appears.
     fn usable(&self, document: &Value) -> Result<Keys, String> {
         let KeySet { keys, unused } = KeySet::read(document)?;
         let logged = std::mem::replace(&mut self.fetched().unused, unused.clone());
@@ -209,7 +210,7 @@ pub(in crate::auth) fn bearer(file: &SecretFile) -> Result<Zeroizing<String>, Er
     Ok(Zeroizing::new(format!("Bearer {}", token.trim())))
 }
 
-/// The application's secret in an entry.
+/// Reads the OIDC client secret of an issuer's entry, if it has one.
 pub(in crate::auth) fn client_secret(settings: &IssuerSettings) -> Result<Option<Zeroizing<String>>, Error> {
     let read = |file: &SecretFile| read_secret(file.existing()?).map(|text| Zeroizing::new(text.trim().to_owned()));
     settings.client_secret_file.as_ref().map(read).transpose()
@@ -224,13 +225,18 @@ pub(super) struct Issuers {
     known: Mutex<HashMap<IssuerId, Arc<Issuer>>>,
 }
 
+/// Whether a pattern in the `roles` of a `[[login.issuer]]` covers a login role.
+fn names_role(entry: &IssuerSettings, role: &Name) -> bool {
+    entry.roles.iter().any(|pattern| Pattern::new(pattern).is_ok_and(|pattern| pattern.covers(role.as_str())))
+}
+
 impl Issuers {
     pub(super) fn new(entries: Vec<IssuerSettings>) -> Result<Self, Error> {
         entries.iter().try_for_each(Issuer::check)?;
         Ok(Self { entries, known: Mutex::default() })
     }
 
-    /// The entries for a role's issuer, each after its position. Their URLs may differ by a final slash.
+    /// The entries for a role's issuer, each with its position. Their URLs may differ by a final slash.
     fn entries(&self, url: &str) -> Vec<(usize, &IssuerSettings)> {
         let matching = |is_same: &dyn Fn(&str) -> bool| {
             Vec::from_iter(self.entries.iter().enumerate().filter(|(_, entry)| is_same(&entry.url)))
@@ -251,7 +257,7 @@ impl Issuers {
         self.entries.iter().map(|entry| &entry.url).filter(move |url| !used.contains(url))
     }
 
-    /// The role of a login at a mount that names none.
+    /// The role to use when a login at `mount` names none.
     pub(super) fn default_role(&self, mount: &str) -> Option<&str> {
         let at = |mount: Option<&str>| {
             let mut entries = self.entries.iter().filter(move |entry| entry.mount.as_deref() == mount);
@@ -264,8 +270,7 @@ impl Issuers {
     /// to the roles of another.
     pub(super) fn of_role(&self, role: &Name, url: &str) -> Result<Arc<Issuer>, Failure> {
         let entries = self.entries(url);
-        let covers = |pattern: &String| Pattern::new(pattern).is_ok_and(|pattern| pattern.covers(role.as_str()));
-        let naming = Vec::from_iter(entries.iter().filter(|(_, entry)| entry.roles.iter().any(covers)));
+        let naming = Vec::from_iter(entries.iter().filter(|(_, entry)| names_role(entry, role)));
         let entry = match (naming.as_slice(), entries.iter().find(|(_, entry)| entry.roles.is_empty())) {
             (&[entry], _) | (&[], Some(entry)) => Some(*entry),
             ([], None) if entries.is_empty() => None,

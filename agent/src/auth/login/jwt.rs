@@ -35,7 +35,7 @@ struct Header {
 }
 
 impl Header {
-    /// Whether it asks for anything but the usual, encoded payload (RFC 7515, section 4.1.11; RFC 7797).
+    /// Whether the header asks for anything but the usual, encoded payload (RFC 7515, section 4.1.11; RFC 7797).
     fn has_extension(&self) -> bool {
         let is_unencoded = self.b64.as_ref().is_some_and(|b64| b64 != true);
         is_unencoded || self.crit.as_ref().is_some_and(|critical| critical != &["b64"] || self.b64.is_none())
@@ -46,7 +46,7 @@ impl Header {
 #[derive(Clone, Copy)]
 enum Scheme {
     Library(Algorithm),
-    /// The library lacks it.
+    /// ECDSA on P-521, which the JWT library lacks.
     Es512,
 }
 
@@ -87,7 +87,7 @@ impl Signed<'_> {
         }
     }
 
-    /// Whether one of these keys has signed it, and is the one that it names.
+    /// Whether the token is signed by one of `keys` that fits the key id in its header.
     fn is_signed_by_any(&self, keys: &[IssuerKey], expected: &Expected<'_>) -> bool {
         let named = &self.header.kid;
         keys.iter()
@@ -95,7 +95,7 @@ impl Signed<'_> {
             .any(|key| self.is_signed_by(&key.key))
     }
 
-    /// The JSON of its claims. Empty if they are not in base64.
+    /// The JSON of the token's claims. Empty if they are not valid base64.
     fn decoded_claims(&self) -> Vec<u8> {
         URL_SAFE_NO_PAD.decode(self.claims).unwrap_or_default()
     }
@@ -128,7 +128,7 @@ async fn check_signature(issuer: &Issuer, expected: &Expected<'_>, signed: &Sign
     }
 }
 
-/// What a token claims, which only its issuer can confirm.
+/// The claims of a token, without checking its signature.
 pub(in crate::auth) fn unverified_claims(token: &str) -> Result<Value, Failure> {
     serde_json::from_slice(&parse(token)?.decoded_claims()).or_else(|_| refused("the token has no claims"))
 }
@@ -160,7 +160,7 @@ fn parse(token: &str) -> Result<Signed<'_>, Failure> {
         return refused("the token starts with `Bearer`: send only what follows that word");
     }
     if token.contains(|c: char| c.is_whitespace() || matches!(c, '"' | '=')) {
-        return refused("the token has a blank, a line break, a quote or a `=`: send it as the issuer made it");
+        return refused("the token has a space, a line break, a quote or a `=`: send it as the issuer made it");
     }
     let header = token.split('.').next().and_then(|part| URL_SAFE_NO_PAD.decode(part).ok()).unwrap_or_default();
     let members: Value = serde_json::from_slice(&header).unwrap_or_default();
@@ -170,7 +170,7 @@ fn parse(token: &str) -> Result<Signed<'_>, Failure> {
     let (signing_input, signature) = token.rsplit_once('.').unwrap_or_default();
     let claims = signing_input.split_once('.').map(|(_, claims)| claims).filter(|claims| !claims.contains('.'));
     let Some((algorithm, claims)) = members.get("alg").and_then(Value::as_str).zip(claims) else {
-        return refused("this is no JSON Web Token, which has a header, claims and a signature between dots");
+        return refused("this is not a JSON Web Token, which has a header, claims and a signature between dots");
     };
     let Some(scheme) = Scheme::named(algorithm) else {
         let name = OTHER_ALGORITHMS.into_iter().find(|name| *name == algorithm).unwrap_or("unknown");
@@ -182,7 +182,7 @@ fn parse(token: &str) -> Result<Signed<'_>, Failure> {
     }
 }
 
-/// The nonce that a token must have. One that a sign-in has asked for opens no other session.
+/// The nonce that a token must have. A token that was requested by a sign-in cannot open another session.
 #[derive(Clone, Copy)]
 pub(crate) enum Nonce<'a> {
     None,

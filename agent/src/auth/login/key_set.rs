@@ -14,7 +14,7 @@ use crate::base::fields::URL_SAFE;
 use crate::base::pem::stored_blocks;
 
 const MAX_KEYS: usize = 64;
-/// 2048 to 8192 bits, which is what the library verifies.
+/// The sizes of RSA modulus that the JWT library verifies: 2048 to 8192 bits.
 const MODULUS_BYTES: std::ops::RangeInclusive<usize> = 256..=1024;
 const RSA_OID: &str = "1.2.840.113549.1.1.1";
 const EC_OID: &str = "1.2.840.10045.2.1";
@@ -105,7 +105,7 @@ fn verifying_key(entry: &Value) -> Result<DecodingKey, String> {
         (Some("RSA"), _) => {
             let modulus = integer(entry, "n")?;
             if !MODULUS_BYTES.contains(&modulus.len()) {
-                return Err("an RSA key has 2048 to 8192 bits".to_owned());
+                return Err("an RSA key must have 2048 to 8192 bits".to_owned());
             }
             Ok(DecodingKey::from_rsa_raw_components(&modulus, &integer(entry, "e")?))
         }
@@ -121,14 +121,14 @@ fn verifying_key(entry: &Value) -> Result<DecodingKey, String> {
     }
 }
 
-/// Base64 in either alphabet, with or without padding.
+/// Decodes a member in base64, in either alphabet, with or without padding.
 fn bytes(entry: &Value, member: &str) -> Result<Vec<u8>, String> {
     let encoded = text(entry, member).map(|text| text.replace('+', "-").replace('/', "_"));
     let decoded = encoded.and_then(|text| URL_SAFE.decode(text).ok());
     decoded.ok_or_else(|| format!("its `{member}` is missing, or not base64"))
 }
 
-/// Big-endian, without leading zeros.
+/// Decodes a member as a big-endian integer without leading zeros.
 fn integer(entry: &Value, member: &str) -> Result<Vec<u8>, String> {
     Ok(bytes(entry, member)?.into_iter().skip_while(|byte| *byte == 0).collect())
 }

@@ -10,16 +10,16 @@ use symbolon_client::Name;
 
 use super::failure::Failure;
 
-/// Failures that are allowed at once.
+/// The number of failures that are allowed in a burst.
 const BURST: u32 = 20;
-/// After those, one is allowed in this time.
+/// After a burst, one failure is allowed per interval.
 const INTERVAL: Duration = Duration::from_secs(1);
 const MAX_SOURCES: usize = 50_000;
 
 /// An address, and the role unless that is unknown.
 pub(in crate::auth) type Source = (IpAddr, Option<Name>);
 
-/// One subscriber has a whole IPv6 network.
+/// The network that a failure counts against, because one subscriber has a whole IPv6 network.
 pub(in crate::auth) fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
@@ -53,7 +53,7 @@ impl Limits {
     }
 }
 
-/// For each source, when all its failures are forgiven.
+/// A rate limiter, which keeps for each source the time at which all its failures are forgiven.
 #[derive(Default)]
 pub(in crate::auth) struct Limiter(Mutex<HashMap<Source, Instant>>);
 
@@ -66,11 +66,11 @@ impl Limiter {
         self.sources().get(source).is_none_or(|until| has_room(*until, now))
     }
 
-    /// Counts a failure, unless it is one too many.
+    /// Counts a failure and returns `true`, unless the source is over its limit.
     pub(in crate::auth) fn admits_failure(&self, source: Source, now: Instant) -> bool {
         let mut sources = self.sources();
         if sources.len() >= MAX_SOURCES {
-            // The worst are kept.
+            // Keep the sources with the most failures.
             sources.retain(|_, until| until.saturating_duration_since(now) > INTERVAL * (BURST / 2));
             if sources.len() >= MAX_SOURCES / 2 {
                 sources.clear();

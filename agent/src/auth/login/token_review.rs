@@ -14,11 +14,11 @@ use crate::base::config::TokenReviewSettings;
 
 const API: &str = "authentication.k8s.io/v1";
 
-/// An API server.
+/// A Kubernetes API server that reviews tokens.
 pub(in crate::auth) struct Reviewer<'a> {
     pub(in crate::auth) url: &'a str,
     pub(in crate::auth) web: Web,
-    /// Without it, each token asks for its own review.
+    /// The reviewer's own token. Without one, each token authenticates its own review.
     pub(in crate::auth) token_file: Option<&'a SecretFile>,
 }
 
@@ -59,7 +59,7 @@ impl<'a> Reviewer<'a> {
         let (code, answer) = web.call(&url, Some(("application/json", request.to_string()))).await?;
         let problem = match (code, answer.get("status"), self.token_file) {
             (200 | 201, Some(status), _) => return Ok(status.clone()),
-            (200 | 201, None, _) => "the answer is no TokenReview".to_owned(),
+            (200 | 201, None, _) => "the answer is not a TokenReview".to_owned(),
             (401, _, None) => return Ok(Value::Null),
             (403, _, None) => {
                 "status 403: give the issuer a `token_file` with the cluster role system:auth-delegator".to_owned()

@@ -49,7 +49,7 @@ impl WebIdentity<'_> {
         }
     }
 
-    /// The roles are a list, or a text with semicolons.
+    /// Whether the requested role is among `roles`, which is a list or a text with semicolons.
     fn is_among(&self, roles: &Value) -> bool {
         match roles {
             Value::String(text) => text.split(';').any(|arn| arn.trim() == self.role_arn),

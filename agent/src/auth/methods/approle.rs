@@ -28,13 +28,13 @@ pub(crate) struct RoleSettings {
 pub(crate) struct SecretIdSettings {
     pub(crate) metadata: BTreeMap<String, String>,
     pub(crate) cidr_list: Vec<String>,
-    /// In place of the role's.
+    /// The networks of the tokens, in place of the role's.
     pub(crate) token_bound_cidrs: Vec<String>,
     pub(crate) secret_id_ttl: u64,
 }
 
 impl SecretIdSettings {
-    /// The settings of the tokens that it logs in for, given its role's.
+    /// The settings of the tokens that this secret id yields, given those of its role.
     pub(crate) fn token(&self, mut of_role: TokenSettings) -> TokenSettings {
         if !self.token_bound_cidrs.is_empty() {
             of_role.token_bound_cidrs.clone_from(&self.token_bound_cidrs);
@@ -43,7 +43,7 @@ impl SecretIdSettings {
     }
 }
 
-/// The cluster checks that too, and counts the uses.
+/// Whether a secret id is still valid. The cluster checks this too, and counts the uses.
 pub(crate) fn is_live(secret_id: &SecretId) -> bool {
     secret_id.expires_ms.is_none_or(|end_ms| now_ms() < end_ms)
 }
@@ -81,7 +81,7 @@ impl RoleSettings {
     }
 }
 
-/// Whom a secret id with this metadata logs in. As in Vault, the metadata cannot name another role.
+/// The subject that a secret id with this metadata logs in as. As in Vault, the metadata cannot name another role.
 pub(crate) fn subject(role: &AuthRole, mut metadata: BTreeMap<String, String>) -> Subject {
     metadata.insert("role_name".to_owned(), shown_name(&role.name));
     let entity = Entity { name: role.login_name().to_owned(), metadata: metadata.clone(), ..Entity::default() };

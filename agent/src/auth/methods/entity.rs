@@ -1,4 +1,5 @@
-//! Entities: the subjects of an auth mount, as templates and external groups see them. Nothing stores one but its sessions.
+//! Entities: the subjects of an auth mount, as templates and external groups see them. An entity is stored only in its
+//! sessions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -17,7 +18,7 @@ use crate::backend::Age;
 #[derive(Default)]
 pub(crate) struct ShownEntity {
     pub(crate) id: String,
-    /// The policies of its groups.
+    /// The policies of the entity's groups.
     pub(crate) policies: BTreeSet<Name>,
 }
 
@@ -31,7 +32,7 @@ pub(crate) async fn is_supported(delegator: &Delegator) -> Result<bool, Error> {
     Ok(has_entities.load(Ordering::Relaxed))
 }
 
-/// The ids and aliases of the groups that the values of a claim make a login at a mount a member of.
+/// The ids and aliases of the groups that a login at a mount joins, given the values of its groups claim.
 pub(super) async fn groups_for(
     delegator: &Delegator,
     mount: &Name,

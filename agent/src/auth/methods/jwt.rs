@@ -12,7 +12,7 @@ use symbolon_client::oidc::{SignIn, Tokens};
 use symbolon_client::{Error, now_ms};
 use symbolon_protocol::error::ErrorCode;
 
-use super::servers::{Named, Servers};
+use super::servers::{Named, Servers, UrlKind};
 use super::settings::{Subject, TokenSettings, display_prefix};
 pub(crate) use crate::auth::login::claims::items;
 use crate::auth::login::claims::{Accepted, Bound, Email, Globs, Location, Party, Rule, Scalars, UserInfo};
@@ -23,7 +23,7 @@ use crate::auth::login::{Failure, Login, Nonce, refused};
 
 /// How far the issuer's clock may differ, unless the role says.
 const CLOCK_SKEW_LEEWAY_S: u64 = 60;
-/// How long before its expiry a token is valid that has no other time, unless the role says.
+/// For a token with neither `nbf` nor `iat`: how long before its expiry it becomes valid, unless the role says.
 const NOT_BEFORE_LEEWAY_S: u64 = 150;
 /// The algorithm of ID tokens, unless the mount lists others.
 const SIGN_IN_ALGORITHM: &str = "RS256";
@@ -49,16 +49,19 @@ fn invalid<T>(message: &str) -> Result<T, Error> {
 }
 
 impl Config {
+    fn named(&self, url: &str, kind: UrlKind, ca_pem: &str) -> Named {
+        Named { url: url.to_owned(), kind, ca_pem: ca_pem.to_owned(), client_id: self.oidc_client_id.clone() }
+    }
+
+    /// The issuer, from the one source of keys that the configuration names.
     fn issuer(&self, servers: &Servers) -> Result<Arc<Issuer>, Error> {
-        let named = |url: &String, is_key_set, ca_pem: &String| {
-            let client_id = self.oidc_client_id.clone();
-            servers.issuer(&Named { url: url.clone(), is_key_set, ca_pem: ca_pem.clone(), client_id })
-        };
-        match (self.oidc_discovery_url.is_empty(), self.jwks_url.is_empty(), self.jwt_validation_pubkeys.is_empty()) {
-            (false, true, true) => named(&self.oidc_discovery_url, false, &self.oidc_discovery_ca_pem),
-            (true, false, true) => named(&self.jwks_url, true, &self.jwks_ca_pem),
-            (true, true, false) => {
-                let keys: Option<_> = self.jwt_validation_pubkeys.iter().map(|pem| IssuerKey::from_pem(pem)).collect();
+        match (self.oidc_discovery_url.as_str(), self.jwks_url.as_str(), self.jwt_validation_pubkeys.as_slice()) {
+            (url, "", []) if !url.is_empty() => {
+                servers.issuer(&self.named(url, UrlKind::Server, &self.oidc_discovery_ca_pem))
+            }
+            ("", url, []) if !url.is_empty() => servers.issuer(&self.named(url, UrlKind::KeySet, &self.jwks_ca_pem)),
+            ("", "", pems @ [_, ..]) => {
+                let keys: Option<_> = pems.iter().map(|pem| IssuerKey::from_pem(pem)).collect();
                 keys.map_or_else(
                     || invalid("error parsing public key: give RSA, ECDSA or Ed25519 in PEM"),
                     |keys| Ok(Issuer::of_keys(keys)),
@@ -90,7 +93,7 @@ impl Config {
         (!self.oidc_client_id.is_empty() && self.issuer(servers).is_ok_and(has_no_secret)).then(|| NO_SECRET.to_owned())
     }
 
-    /// The application with which the people of a role sign in.
+    /// The OIDC application with which users of a role sign in.
     pub(super) async fn sign_in(&self, servers: &Servers, role: &RoleSettings) -> Result<SignIn, Error> {
         if self.oidc_client_id.is_empty() || !role.is_oidc() {
             return invalid("signing in takes `oidc_client_id` in the mount's configuration, and a role of type oidc");
@@ -132,13 +135,33 @@ fn leeway_s(setting: i64, default_s: u64) -> u64 {
 
 /// Refuses registered claims of a type that RFC 7519 does not give them, which the library lets through.
 fn check_types(claims: &Value) -> Result<(), Failure> {
-    let fits = |name: &str, given: &Value| match name {
-        "iat" => given.is_number(),
-        _ => given.is_string(),
-    };
-    let is_wrong = |name: &&str| claims.get(name).is_some_and(|given| !given.is_null() && !fits(name, given));
-    let wrong = ["iss", "sub", "jti", "iat"].into_iter().find(is_wrong);
+    let wrong = ["iss", "sub", "jti", "iat"].into_iter().find(|name| has_wrong_type(claims, name));
     wrong.map_or(Ok(()), |name| refused(format!("the token has no valid claim `{name}`")))
+}
+
+fn has_wrong_type(claims: &Value, name: &str) -> bool {
+    match claims.get(name) {
+        None | Some(Value::Null) => false,
+        Some(given) if name == "iat" => !given.is_number(),
+        Some(given) => !given.is_string(),
+    }
+}
+
+/// Whether the claim `name` is `wanted`, or is a list that contains it.
+fn claim_contains(claims: &Value, name: &str, wanted: &str) -> bool {
+    claims.get(name).is_some_and(|given| items(given).iter().any(|one| one == wanted))
+}
+
+/// Whether the claim `name` is a time. Zero counts as absent.
+fn has_time(claims: &Value, name: &str) -> bool {
+    claims.get(name).and_then(Value::as_f64).is_some_and(|seconds| seconds >= 1.0)
+}
+
+/// A loopback URI without its port. `None` for any other URI.
+fn loopback_without_port(text: &str) -> Option<String> {
+    let uri = text.parse::<Uri>().ok().filter(|_| !text.contains(['@', '\\', '#']))?;
+    let host = uri.host().filter(|host| matches!(*host, "localhost" | "127.0.0.1" | "[::1]"))?;
+    Some(format!("{}://{host}{}", uri.scheme_str()?, uri.path_and_query()?))
 }
 
 /// Refuses the answer to a sign-in unless its two tokens belong together.
@@ -151,15 +174,12 @@ impl RoleSettings {
         self.role_type != "jwt"
     }
 
-    /// On loopback any port is allowed, as in RFC 8252.
+    /// Whether the role allows a redirect URI. On loopback any port is allowed, as in RFC 8252.
     pub(super) fn allows_redirect(&self, uri: &str) -> bool {
-        let without_port = |text: &str| {
-            let uri = text.parse::<Uri>().ok().filter(|_| !text.contains(['@', '\\', '#']))?;
-            let host = uri.host().filter(|host| matches!(*host, "localhost" | "127.0.0.1" | "[::1]"))?;
-            Some(format!("{}://{host}{}", uri.scheme_str()?, uri.path_and_query()?))
-        };
-        let local = without_port(uri);
-        self.allowed_redirect_uris.iter().any(|own| own == uri || (local.is_some() && without_port(own) == local))
+        let local = loopback_without_port(uri);
+        self.allowed_redirect_uris
+            .iter()
+            .any(|own| own == uri || (local.is_some() && loopback_without_port(own) == local))
     }
 
     pub(super) async fn verify(
@@ -173,7 +193,7 @@ impl RoleSettings {
         if self.is_oidc() != has_signed_in {
             return refused(format!("role with {} role_type is not allowed", self.role_type));
         }
-        // An ID token is the discovered issuer's. For any other, `bound_issuer` takes the place of that.
+        // An ID token must be from the discovered issuer. For other tokens, `bound_issuer` overrides that.
         let mut issuers = [&config.bound_issuer, &config.oidc_discovery_url].into_iter().filter(|one| !one.is_empty());
         let usual = [SIGN_IN_ALGORITHM.to_owned()];
         let listed = &config.jwt_supported_algs;
@@ -189,13 +209,12 @@ impl RoleSettings {
         };
         let claims = jwt::verify(&*config.issuer(servers)?, &expected, login.credential).await?;
         check_types(&claims)?;
-        let has = |name: &str, wanted: &str| {
-            claims.get(name).is_some_and(|given| items(given).iter().any(|one| one == wanted))
-        };
-        if has_signed_in && issuers.any(|bound| !has("iss", bound)) {
+        if has_signed_in && issuers.any(|bound| !claim_contains(&claims, "iss", bound)) {
             return refused("the token is from another issuer");
         }
-        if !self.bound_audiences.is_empty() && !self.bound_audiences.iter().any(|bound| has("aud", bound)) {
+        if !self.bound_audiences.is_empty()
+            && !self.bound_audiences.iter().any(|bound| claim_contains(&claims, "aud", bound))
+        {
             return refused("the token is for another audience");
         }
         if !has_signed_in {
@@ -207,13 +226,12 @@ impl RoleSettings {
         Ok(Subject { claimed_groups: self.groups(&claims)?, ..self::subject(role, subject, alias) })
     }
 
-    /// Vault takes a token with neither `nbf` nor `iat` only shortly before it expires.
+    /// Refuses a token with neither `nbf` nor `iat` unless it expires soon, as Vault does.
     fn check_start(&self, claims: &Value, skew_s: u64) -> Result<(), Failure> {
-        let is_given = |name| claims.get(name).and_then(Value::as_f64).is_some_and(|seconds| seconds >= 1.0);
         let lead_s = leeway_s(self.not_before_leeway, NOT_BEFORE_LEEWAY_S);
         let latest_s = (now_ms() / 1_000).saturating_add(lead_s).saturating_add(skew_s);
         let ends_soon = claims.get("exp").and_then(Value::as_u64).is_some_and(|end_s| end_s <= latest_s);
-        if is_given("nbf") || is_given("iat") || ends_soon {
+        if has_time(claims, "nbf") || has_time(claims, "iat") || ends_soon {
             return Ok(());
         }
         refused("the token has neither `nbf` nor `iat`, and its `exp` lies beyond the role's `not_before_leeway`")
@@ -246,7 +264,7 @@ impl RoleSettings {
         let names = claim
             .find(claims)
             .and_then(|given| items(given).iter().map(|one| one.as_str().map(str::to_owned)).collect());
-        names.map_or_else(|| refused(format!("{claim} is missing, or no list of groups")), Ok)
+        names.map_or_else(|| refused(format!("{claim} is missing, or is not a list of groups")), Ok)
     }
 
     /// The metadata that `claim_mappings` takes from the claims.
@@ -257,14 +275,14 @@ impl RoleSettings {
             match claim.find(claims) {
                 None | Some(Value::Null) => {}
                 Some(Value::String(text)) => _ = metadata.insert(key.clone(), text.clone()),
-                Some(_) => return refused(format!("{claim} of `claim_mappings` is no string")),
+                Some(_) => return refused(format!("{claim} of `claim_mappings` is not a string")),
             }
         }
         Ok(metadata)
     }
 }
 
-/// Whom a token logs in, given what its claims say of the entity.
+/// The subject that a token logs in as, given the entity from its claims.
 pub(crate) fn subject(role: &AuthRole, name: String, mut entity: Entity) -> Subject {
     entity.metadata.insert("role".to_owned(), shown_name(&role.name));
     let display_name = format!("{}-{name}", display_prefix(&role.mount));

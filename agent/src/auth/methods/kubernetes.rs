@@ -9,7 +9,7 @@ use symbolon_client::delegation::{AuthRole, Entity, shown_name};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::internal::glob_matches;
 
-use super::servers::{Named, Servers};
+use super::servers::{Named, Servers, UrlKind};
 use super::settings::{Subject, TokenSettings, display_prefix};
 use crate::auth::login::token_review::Reviewer;
 use crate::auth::login::{Failure, jwt, refused};
@@ -44,7 +44,7 @@ impl Config {
     fn server(&self) -> Named {
         let host = self.kubernetes_host.trim();
         let url = if host.contains("://") { host.to_owned() } else { format!("https://{host}") };
-        Named { url, is_key_set: false, ca_pem: self.kubernetes_ca_cert.clone(), client_id: String::new() }
+        Named { url, kind: UrlKind::Server, ca_pem: self.kubernetes_ca_cert.clone(), client_id: String::new() }
     }
 
     /// Checks that the owner may name this server, and returns whether the agent has a reviewer's token for it.
@@ -69,23 +69,26 @@ pub(crate) struct RoleSettings {
     pub(crate) token: TokenSettings,
 }
 
+fn matches_any(patterns: &[String], text: &str) -> bool {
+    patterns.iter().any(|pattern| glob_matches(pattern, text))
+}
+
 impl RoleSettings {
     /// The namespace and the name of a user, if that is a service account which the role admits.
     fn account<'a>(&self, user: Option<&'a Value>) -> Result<(&'a str, &'a str), Failure> {
-        let admits = |patterns: &[String], text: &str| patterns.iter().any(|pattern| glob_matches(pattern, text));
         match user.and_then(|user| user.as_str()?.strip_prefix(ACCOUNT_PREFIX)?.split_once(':')) {
             None => refused("the token is not that of a service account"),
-            Some((namespace, _)) if !admits(&self.bound_service_account_namespaces, namespace) => {
+            Some((namespace, _)) if !matches_any(&self.bound_service_account_namespaces, namespace) => {
                 refused("namespace not authorized")
             }
-            Some((_, name)) if !admits(&self.bound_service_account_names, name) => {
+            Some((_, name)) if !matches_any(&self.bound_service_account_names, name) => {
                 refused("service account name not authorized")
             }
             Some(account) => Ok(account),
         }
     }
 
-    /// Refuses what the token says of itself, which needs no review.
+    /// Checks the token's unverified claims, to refuse early what needs no review.
     pub(super) fn check_claims(&self, config: &Config, token: &str) -> Result<(), Failure> {
         let claims = jwt::unverified_claims(token)?;
         let is_bound = !config.disable_iss_validation && !config.issuer.is_empty();
@@ -144,6 +147,6 @@ pub(crate) struct Account<'a> {
     pub(crate) namespace: &'a str,
     pub(crate) name: &'a str,
     pub(crate) uid: &'a str,
-    /// Empty unless its token is that of a legacy Secret.
+    /// The name of the legacy Secret that holds the token; otherwise empty.
     pub(crate) secret_name: &'a str,
 }

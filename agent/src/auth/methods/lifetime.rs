@@ -1,4 +1,5 @@
-//! How long a token lasts, and the warnings if that is less than was asked for. Times are seconds, and zero is none.
+//! How long a token lasts, and the warnings if that is less than was asked for. Times are in seconds, and zero means
+//! not set.
 
 use symbolon_client::delegation::TokenEnd;
 use symbolon_protocol::internal::duration::format_as_go;
@@ -10,14 +11,14 @@ pub(crate) const MOUNT_TOO_LONG: &str =
     "a token that is not periodic ends after 32 days at the latest, whatever the mount allows";
 const MAX_TOO_LONG: &str = "token_max_ttl is greater than the backend mount's maximum TTL value; issued tokens' max TTL value will be truncated";
 
-/// What a role and its mount, or the creator of a token, ask for.
+/// The lifetimes that a role and its mount, or the creator of a token, ask for.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Lifetime {
     pub(crate) ttl_s: u64,
     pub(crate) period_s: u64,
-    /// It bounds a periodic token's period, and any other token's life.
+    /// Bounds a periodic token's period, and any other token's life.
     pub(crate) max_ttl_s: u64,
-    /// It bounds every token's life.
+    /// Bounds the life of every token.
     pub(crate) explicit_max_ttl_s: u64,
     /// The mount's bound on `max_ttl_s`.
     pub(crate) mount_max_ttl_s: u64,
@@ -28,7 +29,7 @@ fn least(limits: &[u64]) -> u64 {
     limits.iter().copied().filter(|limit| *limit > 0).min().unwrap_or(0)
 }
 
-/// The same within what the cluster allows.
+/// The least of the limits that are not zero, capped at what the cluster allows.
 fn allowed(limits: &[u64]) -> u64 {
     least(&[least(limits), LONGEST_S])
 }
@@ -72,7 +73,7 @@ impl Lifetime {
         if self.is_periodic() { self.period_s } else { self.ttl_s }
     }
 
-    /// What Vault's warnings call that.
+    /// The name of [`Self::asked_s`] in Vault's warnings.
     pub(crate) const fn name(&self) -> &'static str {
         if self.is_periodic() { "period" } else { "TTL" }
     }
@@ -82,7 +83,7 @@ impl Lifetime {
         allowed(&[self.asked_s(), self.max_ttl_s, self.explicit_max_ttl_s, self.mount_max_ttl_s])
     }
 
-    /// How long it lasts with renewals. `None` if it lives for as long as it is renewed.
+    /// How long the token lasts with renewals. `None` if it lives for as long as it is renewed.
     pub(crate) fn limit_s(&self) -> Option<u64> {
         match (self.is_periodic(), self.explicit_max_ttl_s) {
             (true, 0) => None,
@@ -91,7 +92,7 @@ impl Lifetime {
         }
     }
 
-    /// When its renewals end, in a cluster that has, or has not, reached state version 5.
+    /// When the token's renewals end. Tokens without an end need state version 5.
     pub(crate) fn end(&self, is_at_version_5: bool) -> TokenEnd {
         if is_at_version_5 && self.limit_s().is_none() { TokenEnd::Never } else { TokenEnd::AtMaxTtl }
     }
@@ -100,7 +101,7 @@ impl Lifetime {
     pub(crate) fn early_end(&self, end: TokenEnd) -> Option<String> {
         match self.limit_s() {
             None if end == TokenEnd::AtMaxTtl => {
-                Some(format!("{PERIOD_ENDS}: those after `symbolon cluster upgrade --to 5` have no end"))
+                Some(format!("{PERIOD_ENDS}: tokens created after `symbolon cluster upgrade --to 5` have no end"))
             }
             Some(_) if self.is_periodic() && self.explicit_max_ttl_s > LONGEST_S => {
                 Some(format!("{PERIOD_ENDS}: one without an explicit max TTL has no end"))
@@ -121,7 +122,7 @@ impl Lifetime {
         warnings.into_iter().flatten().collect()
     }
 
-    /// The warnings of the write of a role.
+    /// The warnings to return when a role is written.
     pub(crate) fn warnings_of_role(&self, end: TokenEnd) -> Vec<String> {
         let mut warnings = self.warnings(end);
         warnings.extend((self.max_ttl_s > allowed(&[self.mount_max_ttl_s])).then(|| MAX_TOO_LONG.to_owned()));

@@ -29,7 +29,7 @@ use crate::auth::sessions::{Minter, Purpose};
 use crate::backend::Age;
 use crate::base::metrics::{METRICS, Outcome};
 
-/// The roles and secret ids that are remembered as found.
+/// The most roles and secret ids that are remembered as valid.
 const KNOWN: usize = 65_536;
 /// How often a login is checked again because its role has changed.
 const ATTEMPTS: usize = 3;
@@ -41,7 +41,7 @@ pub(crate) struct Mount {
     record: AuthMount,
 }
 
-/// One of its roles.
+/// A role of an auth mount.
 pub(crate) struct Role {
     stored: Arc<Stored>,
     record: AuthRole,
@@ -75,9 +75,9 @@ impl Mount {
     async fn of(delegator: &Arc<Delegator>, path: &str, age: Age) -> Result<Option<Self>, Error> {
         let list = || async {
             let mounts = async { delegator.own().await?.list(&Collection::Mounts).await };
-            // The state version is cached as long as the mounts. Asked beside them, it costs a login no time.
+            // The state version is cached as long as the mounts, so fetching both at once adds no latency to a login.
             match tokio::join!(mounts, entity::is_supported(delegator)).0 {
-                // That must not stop other logins.
+                // A client that is no longer an owner must not stop logins at other owners' mounts.
                 Err(error) if is_no_owner(&error) => Ok(Some(Arc::default())),
                 listed => Ok(Some(Arc::new(listed?))),
             }
@@ -105,7 +105,7 @@ impl Mount {
         config.map_or_else(|| refused("could not load configuration: write the mount's `config` first"), Ok)
     }
 
-    /// The role of a login that names none.
+    /// The role to use when a login names none.
     pub(crate) fn default_role(&self) -> Option<String> {
         let config = self.config::<jwt::Config>().ok()?;
         Some(config.default_role).filter(|role| !role.is_empty())
@@ -119,7 +119,7 @@ impl Mount {
         Ok(found)
     }
 
-    /// Asks the cluster, unless a source that keeps failing seeks something that is not known.
+    /// Runs the lookup `ask`, unless the source is over its limit of failures and `sought` was not found before.
     async fn look_up<T>(
         &self,
         source: &Source,
@@ -142,14 +142,14 @@ impl Mount {
         _ = if is_valid { known.insert(sought) } else { known.remove(&sought) };
     }
 
-    /// What a failure counts against.
+    /// The source that a failure counts against.
     fn source(&self, peer: IpAddr, role: Option<&Role>) -> Source {
         let in_mount =
             |name: &Name| Name::new(&format!("{}/{name}", self.record.path)).unwrap_or_else(|_| name.clone());
         (network(peer), role.map(|role| in_mount(&role.record.name)))
     }
 
-    /// Vault ignores the case of a role's name, and not that of a role id.
+    /// The cache key of a role. Vault ignores the case of a role's name, but not of a role id.
     fn key(&self, name: &str) -> (Name, String) {
         let stored = stored_name(name).filter(|_| self.method() != AuthMethod::AppRole && name.trim() == name);
         (self.record.path.clone(), stored.map_or_else(|| name.to_owned(), |stored| stored.to_string()))
@@ -159,7 +159,7 @@ impl Mount {
         let key = self.key(name);
         let find = || async { Ok(self.delegator.own().await?.find_role(&key.0, &key.1).await?.map(Arc::new)) };
         Ok(self.delegator.methods.roles.get(&key, age, find).await?.and_then(|stored| match &stored.record {
-            // One node has answered, and must not offer another role.
+            // Only one node has answered, so check that it returned the requested role.
             Record::Role(record) if record.mount == key.0 && record.login_name() == key.1 => {
                 Some(Role { record: record.clone(), stored })
             }
@@ -167,7 +167,7 @@ impl Mount {
         }))
     }
 
-    /// Counts a login under a role that nobody has. It is not named: it may be a misplaced secret.
+    /// Counts a login under an unknown role. The name is not logged, because it may be a misplaced secret.
     pub(crate) fn unknown_role(&self, peer: IpAddr) -> Failure {
         let reason = if self.method() == AuthMethod::AppRole { approle::INVALID } else { "invalid role name" };
         METRICS.logins.count(Outcome::Refused);
@@ -194,7 +194,7 @@ impl Mount {
         self.delegator.methods.limits.call(self.source(peer, Some(role)), call).await
     }
 
-    /// The application with which a role's people sign in, if the role allows this redirect.
+    /// The OIDC application with which users of a role sign in, if the role allows this redirect.
     pub(crate) async fn sign_in(&self, role: &Role, redirect_uri: &str) -> Result<SignIn, Failure> {
         if !matches!(self.method(), AuthMethod::Jwt | AuthMethod::Oidc) {
             return refused("this auth method has no sign-in");
@@ -240,7 +240,9 @@ impl Mount {
         let (text, identity) = Minter::of_orphans(&self.delegator).mint(purpose);
         let lifetime = Lifetime::of_role(&settings, &parse(&self.record.settings)?);
         let token = settings.token(&lifetime, SessionKey::of(&identity), &subject);
-        let end = lifetime.end(entity.is_some());
+        // Entities and tokens without an end both came with state version 5.
+        let is_at_version_5 = entity.is_some();
+        let end = lifetime.end(is_at_version_5);
         let secret_id = role.record.role_id.as_ref().map(|_| secret_id_hash(login.credential));
         let checked = self.stored.requirements(&role.stored);
         let records = self.delegator.own().await?;
@@ -279,7 +281,7 @@ impl Mount {
             AuthMethod::AppRole => {
                 let hash = secret_id_hash(login.credential);
                 let id = RecordId::SecretId(record.mount.clone(), record.name.clone(), hash);
-                // The cluster does not check its networks again.
+                // A majority must confirm the secret id, because the cluster does not check its networks again.
                 let delegations = self.delegator.seen_by(self.delegator.backend().client().by_majority()).await?;
                 let source = self.source(login.peer, Some(role));
                 let sought = Sought::SecretId(hash);

@@ -25,11 +25,11 @@ use super::login::limiter::Limits;
 use crate::backend::Cache;
 use crate::base::config::IssuerSettings;
 
-/// The roles and secret ids, not found before, that are sought at once. A failure counts only when its answer is in, so
-/// this is by how much simultaneous ones can pass the limit.
+/// The most concurrent lookups of unknown roles and secret ids. A failure counts only once its lookup ends, so this
+/// bounds how far concurrent logins can exceed the limit.
 const SEARCHES: usize = 16;
 
-/// A mount, and what a login calls a role.
+/// A mount, and the name or role id that a login gives.
 type RoleKey = (Name, String);
 
 #[derive(PartialEq, Eq, Hash)]
@@ -38,7 +38,7 @@ enum Sought {
     SecretId(Digest),
 }
 
-/// What the logins of one owner share.
+/// The state that all logins of one owner share.
 pub(crate) struct Methods {
     pub(crate) servers: Servers,
     mounts: Cache<(), Arc<Vec<Stored>>>,

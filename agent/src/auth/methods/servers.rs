@@ -1,4 +1,4 @@
-//! The servers that the agent's configuration lets one owner name. Its secrets go to no other.
+//! The servers that the agent's configuration lets one owner name. The agent sends its secrets to no other server.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,18 +14,39 @@ use crate::auth::login::issuers::Issuer;
 use crate::base::config::IssuerSettings;
 use crate::base::pem::stored_blocks;
 
-/// The issuers whose keys are kept.
+/// The most issuers whose keys are cached.
 const KEPT: usize = 1024;
 
 /// How an auth mount names a server.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct Named {
     pub(super) url: String,
-    /// Whether that is the URL of a key set, and not of an issuer or API server.
-    pub(super) is_key_set: bool,
-    /// Empty if the mount gives none, as is the next.
+    pub(super) kind: UrlKind,
+    /// The mount's CA certificates. This and `client_id` are empty if the mount gives none.
     pub(super) ca_pem: String,
     pub(super) client_id: String,
+}
+
+/// What the URL in an auth mount's configuration points to.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum UrlKind {
+    /// An OIDC issuer or a Kubernetes API server.
+    Server,
+    /// A JSON Web Key Set.
+    KeySet,
+}
+
+impl Named {
+    /// Whether an entry of the agent's configuration allows this server and client id.
+    fn is_allowed_by(&self, entry: &IssuerSettings) -> bool {
+        let allows_url = self.has_url(&entry.url)
+            || (self.kind == UrlKind::KeySet && entry.keys_url.as_ref().is_some_and(|url| self.has_url(url)));
+        allows_url && (self.client_id.is_empty() || entry.client_id.as_ref().is_none_or(|own| *own == self.client_id))
+    }
+
+    fn has_url(&self, url: &str) -> bool {
+        spelling(url).is_some_and(|url| Some(url) == spelling(&self.url))
+    }
 }
 
 pub(crate) struct Servers {
@@ -37,7 +58,7 @@ fn invalid(message: impl Into<String>) -> Error {
     Error::new(ErrorCode::InvalidArgument, message)
 }
 
-/// A URL in one spelling. A fragment would cut off the path that a call appends.
+/// A URL in canonical form. One with a fragment is refused, because that would cut off the path that a call appends.
 fn spelling(url: &str) -> Option<String> {
     let uri = url.parse::<Uri>().ok().filter(|_| !url.contains('#'))?;
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
@@ -56,25 +77,20 @@ impl Servers {
 
     /// How to reach a server, if the configuration allows it.
     pub(super) fn settings(&self, named: &Named) -> Result<IssuerSettings, Error> {
-        let is_same = |own: &String| spelling(own).is_some_and(|own| Some(own) == spelling(&named.url));
-        let fits = |entry: &&IssuerSettings| {
-            (is_same(&entry.url) || (named.is_key_set && entry.keys_url.as_ref().is_some_and(is_same)))
-                && (named.client_id.is_empty() || entry.client_id.as_ref().is_none_or(|own| *own == named.client_id))
-        };
-        let entry =
-            self.allowed.iter().filter(fits).min_by_key(|entry| entry.client_id.is_none()).ok_or_else(|| {
-                let url = excerpt(&named.url);
-                invalid(format!(
-                    "this owner may not name {url}: add a [[client.issuer]] for it to the agent's configuration"
-                ))
-            })?;
+        let allowing = self.allowed.iter().filter(|entry| named.is_allowed_by(entry));
+        let entry = allowing.min_by_key(|entry| entry.client_id.is_none()).ok_or_else(|| {
+            let url = excerpt(&named.url);
+            invalid(format!(
+                "this owner may not use {url}: add a [[client.issuer]] for it to the agent's configuration"
+            ))
+        })?;
         let mut settings = IssuerSettings { ca_pem: ca_pem(entry, &named.ca_pem)?, ..entry.clone() };
         if settings.ca_pem.is_some() {
             settings.ca_file = None;
         }
-        match named.is_key_set {
-            true => settings.keys_url = Some(named.url.clone()),
-            false => settings.url.clone_from(&named.url),
+        match named.kind {
+            UrlKind::KeySet => settings.keys_url = Some(named.url.clone()),
+            UrlKind::Server => settings.url.clone_from(&named.url),
         }
         Ok(settings)
     }
@@ -93,8 +109,8 @@ impl Servers {
     }
 }
 
-/// The CA certificates of a mount, if it gives any. It may narrow the configuration's. It may not replace them, or the
-/// system's where a secret is sent: with a CA of its own, it could pose as the server.
+/// The CA certificates of a mount, if it gives any. A mount may choose among those in the agent's configuration. It may
+/// not replace them, nor the system's if a secret is sent: with its own CA, an owner could pose as the server.
 fn ca_pem(entry: &IssuerSettings, given: &str) -> Result<Option<String>, Error> {
     let chosen = certificates(given);
     let is_allowed = match &entry.ca_file {

@@ -49,7 +49,7 @@ impl MountSettings {
     }
 }
 
-/// What a role says about its tokens.
+/// The settings of a role's tokens.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct TokenSettings {
@@ -100,15 +100,15 @@ impl TokenSettings {
     }
 }
 
-/// Whom a token is for.
+/// The subject of a login, for whom a token is issued.
 pub(crate) struct Subject {
-    /// As records and approvers see it.
+    /// The subject's name, as records and approvers see it.
     pub(crate) name: String,
     pub(crate) display_name: String,
     pub(crate) metadata: BTreeMap<String, String>,
-    /// With the name and metadata that Vault gives its alias, and no groups yet.
+    /// The entity, with the name and metadata that Vault gives its alias, and no groups yet.
     pub(crate) entity: Entity,
-    /// The values of its claim of groups.
+    /// The values of the subject's groups claim.
     pub(crate) claimed_groups: BTreeSet<String>,
 }
 
@@ -122,17 +122,20 @@ pub(crate) fn network(text: &str) -> Option<IpNet> {
     text.parse().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from))
 }
 
-/// Whether an address lies in one of some networks, if any are named.
+/// Whether `peer` lies in one of `networks`. An empty list admits every address.
 pub(crate) fn admits<'a>(networks: impl IntoIterator<Item = &'a String>, peer: IpAddr) -> bool {
     let mut networks = networks.into_iter().peekable();
     networks.peek().is_none()
         || networks.any(|text| network(text).is_some_and(|net| net.contains(&peer.to_canonical())))
 }
 
-/// Whether each of some networks lies in one of the `outer` ones, if any are named.
+/// Whether each of `networks` lies in one of the `outer` networks. An empty `outer` allows all.
 pub(crate) fn lie_within(networks: &[String], outer: &[String]) -> bool {
-    let contains = |outer, inner| network(outer).zip(network(inner)).is_some_and(|(a, b)| a.contains(&b));
-    outer.is_empty() || networks.iter().all(|inner| outer.iter().any(|outer| contains(outer, inner)))
+    outer.is_empty() || networks.iter().all(|inner| outer.iter().any(|outer| is_subnet(inner, outer)))
+}
+
+fn is_subnet(inner: &str, outer: &str) -> bool {
+    network(outer).zip(network(inner)).is_some_and(|(outer, inner)| outer.contains(&inner))
 }
 
 #[cfg(test)]

@@ -10,18 +10,19 @@ const NOT_YET_VALID: &str = "the token is not valid yet";
 /// What a token must have.
 pub(in crate::auth) struct Expected<'a> {
     pub(in crate::auth) issuer: Option<&'a str>,
-    /// The token must name one of them. If there is none, the token may name none.
+    /// The token must name one of these audiences. If the list is empty, the token must name none.
     pub(in crate::auth) audiences: Vec<&'a str>,
-    /// Empty for all.
+    /// The allowed algorithms; empty allows all.
     pub(in crate::auth) algorithms: &'a [String],
     pub(in crate::auth) leeway_s: u64,
-    /// Whether Kubernetes reviews the token afterwards. That of a legacy Secret has neither an audience nor an expiry.
+    /// Whether Kubernetes reviews the token afterwards. The token of a legacy Secret has neither an audience nor an
+    /// expiry.
     pub(in crate::auth) is_reviewed: bool,
-    /// Whether a key without an id is left out for a token that names its key.
+    /// Whether keys without an id are skipped if the token names a key id.
     pub(in crate::auth) needs_key_id: bool,
 }
 
-/// Parsing this refuses a token that has one of these claims twice.
+/// The registered claims. Parsing refuses a token that has one of them twice.
 #[derive(Deserialize)]
 struct Registered {
     iss: Option<Value>,
@@ -33,7 +34,7 @@ struct Registered {
     sub: Option<Value>,
 }
 
-/// For a member in which `null` is a wrong value, and does not mean that it is absent.
+/// Deserialises a member for which `null` is an invalid value, and does not mean absent.
 pub(super) fn even_if_null<'de, D: serde::Deserializer<'de>>(claim: D) -> Result<Option<Value>, D::Error> {
     Value::deserialize(claim).map(Some)
 }
@@ -44,7 +45,7 @@ impl Expected<'_> {
         let (Ok(claims @ Value::Object(_)), Ok(registered)) =
             (serde_json::from_slice(json), serde_json::from_slice::<Registered>(json))
         else {
-            return refused("the token's claims are no JSON object, or repeat a name");
+            return refused("the token's claims are not a JSON object, or repeat a name");
         };
         if registered.sub.as_ref().is_some_and(|sub| sub.is_array() || sub.is_object()) {
             return Err(invalid_claim("sub"));
@@ -105,19 +106,23 @@ fn strings(claim: &Value) -> Option<Vec<&str>> {
     claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice).iter().map(Value::as_str).collect()
 }
 
+/// The time in seconds at a JSON pointer, given as a number or a numeric string. `name` names the claim in an error.
+fn time_at(claims: &Value, pointer: &str, name: &str) -> Result<Option<f64>, Failure> {
+    let Some(time) = claims.pointer(pointer).filter(|time| !time.is_null()) else { return Ok(None) };
+    let seconds = time.as_f64().or_else(|| time.as_str()?.parse().ok());
+    seconds.filter(|seconds| seconds.is_finite()).map(Some).ok_or_else(|| invalid_claim(name))
+}
+
 /// Checks when the token was issued, and when Kubernetes meant it to end. Each may be absent, or a number in a string.
 pub(super) fn check_age(claims: &Value, now_s: u64, leeway_s: u64) -> Result<(), Failure> {
-    let time = |pointer: &str, name: &str| {
-        let given = claims.pointer(pointer).filter(|time| !time.is_null());
-        let seconds = |time: &Value| time.as_f64().or_else(|| time.as_str()?.parse().ok()).filter(|s| s.is_finite());
-        given.map(|time| seconds(time).ok_or_else(|| invalid_claim(name))).transpose()
-    };
-    if time("/iat", "iat")?.is_some_and(|issued| issued > now_s.saturating_add(leeway_s) as f64) {
+    if time_at(claims, "/iat", "iat")?.is_some_and(|issued| issued > now_s.saturating_add(leeway_s) as f64) {
         return refused(format!("{NOT_YET_VALID}: its `iat` lies in the future"));
     }
     // Kubernetes gives a pod's default token a year, for old clients. This is the end that was asked for, and the
     // kubelet replaces the token well before it.
-    if time("/kubernetes.io/warnafter", "warnafter")?.is_some_and(|end| end < now_s.saturating_sub(leeway_s) as f64) {
+    if time_at(claims, "/kubernetes.io/warnafter", "warnafter")?
+        .is_some_and(|end| end < now_s.saturating_sub(leeway_s) as f64)
+    {
         let reason = "the token has expired by its `warnafter`: read the pod's token file again for each login";
         return Err(Failure::Expired(reason.to_owned()));
     }

@@ -157,7 +157,7 @@ async fn es512_is_verified_where_the_mount_allows_it() {
 fn what_is_no_signed_token_is_refused_with_its_cause() {
     let valid = token(&json!({"alg": "EdDSA"}), &json!({}));
     for (token, reason) in [
-        ("a".repeat(32_768), "no JSON Web Token"),
+        ("a".repeat(32_768), "not a JSON Web Token"),
         ("a".repeat(32_769), "at most 32768 bytes"),
         (format!("{valid}\n"), "line break"),
         (format!("\"{valid}\""), "a quote"),
