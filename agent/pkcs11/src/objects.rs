@@ -14,7 +14,7 @@ const MAX_SESSION_OBJECTS: usize = 16_384;
 #[derive(PartialEq, Eq, Hash)]
 enum Identity {
     UniqueId(Vec<u8>),
-    /// It cannot be changed.
+    /// An object that cannot be changed.
     Content(Arc<Object>),
 }
 

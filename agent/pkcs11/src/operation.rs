@@ -122,7 +122,7 @@ pub(crate) trait Operation {
     fn add(&mut self, data: &[u8]) -> Result;
 }
 
-/// One that ends with bytes for the caller.
+/// An operation whose result is bytes for the caller.
 pub(crate) trait Producing: Operation {
     fn output_bytes(&self) -> usize;
 

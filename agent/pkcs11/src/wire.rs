@@ -34,7 +34,7 @@ pub enum Request {
     Sign {
         /// The key version.
         signer: Signer,
-        /// One of its token's mechanisms.
+        /// A mechanism of the key's token.
         mechanism: CK_MECHANISM_TYPE,
         /// The message or digest.
         data: Vec<u8>,
@@ -43,7 +43,7 @@ pub enum Request {
     Verify {
         /// The key, as a SubjectPublicKeyInfo.
         public_key: Vec<u8>,
-        /// One of its token's mechanisms.
+        /// A mechanism of the key's token.
         mechanism: CK_MECHANISM_TYPE,
         /// The message or digest.
         data: Vec<u8>,
@@ -52,39 +52,39 @@ pub enum Request {
     },
     /// For a new key, as its public and its private [`Object`].
     Generate {
-        /// Its token.
+        /// The slot of the token that is to hold the key.
         slot: CK_SLOT_ID,
-        /// One of that token's mechanisms.
+        /// A mechanism of the token in `slot`.
         mechanism: CK_MECHANISM_TYPE,
         /// The template of the public key.
         public: Attributes,
-        /// That of the private key.
+        /// The template of the private key.
         private: Attributes,
     },
     /// For a certificate to be stored, as an [`Object`].
     Create {
-        /// Its token.
+        /// The slot of the token that is to hold the object.
         slot: CK_SLOT_ID,
-        /// Its attributes.
+        /// The attributes of the new object.
         template: Attributes,
     },
     /// For a change of attributes, with nothing in reply.
     Modify {
-        /// Its `CKA_UNIQUE_ID`.
+        /// The object's `CKA_UNIQUE_ID`.
         object: Vec<u8>,
         /// The new values.
         template: Attributes,
     },
     /// For the removal of an object, with nothing in reply.
     Destroy {
-        /// Its `CKA_UNIQUE_ID`.
+        /// The object's `CKA_UNIQUE_ID`.
         object: Vec<u8>,
     },
     /// For a public key as an [`Object`], which only the module keeps.
     Describe {
-        /// Its token.
+        /// The slot of the token that the key belongs to.
         slot: CK_SLOT_ID,
-        /// Its attributes.
+        /// The attributes of the public key.
         template: Attributes,
     },
 }
@@ -101,15 +101,15 @@ pub struct Refusal {
 /// The keys of one suite.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
-    /// The same for a suite in every list.
+    /// The token's slot id. A suite has the same one in every list.
     pub slot: CK_SLOT_ID,
     /// At most 32 bytes.
     pub label: String,
-    /// Its mechanisms, with their flags.
+    /// The token's mechanisms, with their flags.
     pub mechanisms: BTreeMap<CK_MECHANISM_TYPE, CK_FLAGS>,
     /// The smallest and the largest size of its keys.
     pub key_bits: (CK_ULONG, CK_ULONG),
-    /// Its keys and certificates.
+    /// The token's keys and certificates.
     pub objects: Vec<Object>,
 }
 
@@ -129,7 +129,7 @@ pub struct Signer {
     pub key: String,
     /// The version.
     pub version: u32,
-    /// Its public key. A handle may outlast the cluster in which the name and version meant this key.
+    /// The key's public key. A handle may outlast the cluster in which the name and version meant this key.
     pub public_key: Vec<u8>,
     /// The length of its signatures.
     pub signature_bytes: usize,

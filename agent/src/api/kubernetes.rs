@@ -40,7 +40,8 @@ fn context() -> EncryptionContext {
     [("protocol".to_owned(), "kubernetes".to_owned())].into()
 }
 
-/// It changes with a rotation, which makes kube-apiserver draw a new seed, and not with a refresh.
+/// The key id that Kubernetes sees. It changes with a rotation, which makes kube-apiserver draw a new seed, and not
+/// with a refresh.
 fn key_id(header: &Header) -> String {
     format!("{}/{}", header.key, header.version)
 }

@@ -95,7 +95,7 @@ impl Operation for StoreCertificate {
 
     const MAX_ITEMS: usize = CERTIFICATES_PER_REQUEST;
     const MAX_BYTES: usize = SECRET_BYTES;
-    /// This leaves the agent's identity most of its rate of ordered requests.
+    /// This leaves the agent's identity most of its rate limit for changes.
     const PACE: Option<Duration> = Some(Duration::from_millis(25));
 
     fn context(_: &IssuedCertificate) {}

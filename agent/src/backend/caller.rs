@@ -61,7 +61,7 @@ impl Backend {
     pub(crate) async fn delegate(&self) -> Result<Arc<Delegate>, Error> {
         let ask = async || match Box::pin(self.client().session_owner()).await? {
             Some(Owner::Delegate(delegate)) => Ok(Arc::from(delegate)),
-            _ => Err(Error::new(ErrorCode::UnknownClient, "this is no delegated session")),
+            _ => Err(Error::new(ErrorCode::UnknownClient, "this is not a delegated session")),
         };
         self.known.delegate.get_or_try_init(ask).await.cloned()
     }

@@ -5,7 +5,7 @@ use symbolon_protocol::error::{ErrorCode, Fault};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Failure {
-    /// Also for a use that waits for approvals.
+    /// The request was denied, or is a use that waits for approvals.
     Denied,
     NotFound,
     Exists,

@@ -31,7 +31,7 @@ pub(crate) struct Template {
     pub(crate) tags: BTreeMap<String, String>,
     pub(crate) rotate_every_ms: Option<u64>,
     pub(crate) payloads: ContentRule,
-    /// They apply from state version 3 on.
+    /// The deletion rules of new keys, which apply from state version 3 on.
     pub(crate) deletion: DeletionRules,
     /// From state version 3 on, the key whose access it gets.
     pub(crate) parent: Option<KeyId>,

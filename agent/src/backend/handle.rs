@@ -31,7 +31,7 @@ use crate::base::fields::Bytes;
 /// A change may wait for a key generation, or for a lost node's lease to end.
 const CHANGE_TIMEOUT_FACTOR: f32 = 2.5;
 
-fn patient(client: &Client) -> Client {
+fn with_change_timeout(client: &Client) -> Client {
     client.with_deadline(client.deadline().mul_f32(CHANGE_TIMEOUT_FACTOR))
 }
 
@@ -81,20 +81,21 @@ impl Backend {
         Self::new(self.client.with_identity(identity), self.new_keys, token_secret, Known::of_session())
     }
 
-    /// The same access, with attributes that usage records and the audit log show. Nothing of it waits for approvals.
+    /// A copy of this backend whose requests have attributes, which usage records and the audit log show. None of its
+    /// requests waits for approvals.
     pub(crate) fn with_attributes(&self, attributes: BTreeMap<String, String>) -> Arc<Self> {
         let client = self.client.with_context(attributes).without_proposals();
         Self::new(client, self.new_keys, self.token_secret.clone(), Known::default())
     }
 
-    /// The same access, whose reads a majority of the voters confirms.
+    /// A copy of this backend whose reads a majority of the voters confirms.
     pub(crate) fn by_majority(&self) -> Arc<Self> {
         Self::new(self.client.by_majority(), self.new_keys, self.token_secret.clone(), Known::default())
     }
 
     /// A client that waits as long as a change may take.
     pub(crate) fn patient_client(&self) -> Client {
-        patient(&self.client)
+        with_change_timeout(&self.client)
     }
 
     fn new(client: Client, new_keys: NewKeys, token_secret: Zeroizing<[u8; 32]>, known: Known) -> Arc<Self> {
@@ -110,8 +111,8 @@ impl Backend {
             encryptions: Batcher::new(&client),
             decryptions: Batcher::new(&client),
             signatures: BatchSigner::new(&client),
-            generator: Generator::new(patient(&client), new_keys),
-            lifecycle: Lifecycle::new(patient(&client)),
+            generator: Generator::new(with_change_timeout(&client), new_keys),
+            lifecycle: Lifecycle::new(with_change_timeout(&client)),
             client,
         })
     }
@@ -148,7 +149,8 @@ impl Backend {
         self.aliases.get(name, age, || self.client.resolve_alias(name)).await
     }
 
-    /// The same for a name that is rarely an alias. That it is none is cached too, and known where only one node is reached.
+    /// The key that a name points to, for a name that is rarely an alias. A negative answer is cached too, and is
+    /// available even if only one node is reached.
     pub(crate) async fn successor(&self, name: &Name, age: Age) -> Result<Option<Name>, Error> {
         let ask =
             || async { Ok(Some(self.client.catalog_entry(name).await?.is_some_and(|entry| entry.target.is_some()))) };
@@ -242,7 +244,7 @@ impl Backend {
         })
     }
 
-    /// The same, with an ECDSA signature in DER.
+    /// Signs a message, and encodes an ECDSA signature in DER.
     pub(crate) async fn sign_der(
         &self,
         key: &Key,

@@ -138,7 +138,7 @@ impl Key {
         self.view.version(version).map(|version| version.state)
     }
 
-    /// Those that were generated.
+    /// The versions whose generation has finished.
     pub(crate) fn versions(&self) -> impl DoubleEndedIterator<Item = &VersionView> {
         self.view.versions.iter().filter(|version| !matches!(version.state, KeyState::Pending | KeyState::Failed))
     }

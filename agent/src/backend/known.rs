@@ -16,13 +16,13 @@ pub(super) struct Known {
     /// Whether the cluster has reached state version 3, which it never leaves.
     pub(super) is_upgraded: AtomicBool,
     pub(super) version_check: Cache<(), bool>,
-    /// The same for state version 4.
+    /// Whether the cluster has reached state version 4, which it never leaves.
     pub(super) has_pki_records: AtomicBool,
     pub(super) pki_check: Cache<(), bool>,
     pub(super) caller: Cache<(), Arc<Caller>>,
     /// The tenant that a majority of the voters last confirmed.
     pub(super) tenant: Mutex<Option<Option<Tenant>>>,
-    /// Their answer, by the tenant that `caller` names, which may rest on fewer.
+    /// Caches the majority's answer, by the tenant that `caller` names, which fewer voters may have confirmed.
     pub(super) tenant_check: Cache<Option<Name>, Option<Tenant>>,
     /// Whom a delegated session acts for, which never changes.
     pub(super) delegate: OnceCell<Arc<Delegate>>,

@@ -120,7 +120,9 @@ impl Lifecycle {
 /// Fails if a holder may not know of a withdrawal yet.
 pub(crate) fn enforced(enforcement: Option<&Enforcement>) -> Result<(), Error> {
     match enforcement.is_some_and(Enforcement::is_open) {
-        true => Err(Error::new(ErrorCode::Unreachable, "the change is made, but a node may not know that yet")),
+        true => {
+            Err(Error::new(ErrorCode::Unreachable, "the change is committed, but some nodes may not enforce it yet"))
+        }
         false => Ok(()),
     }
 }

@@ -21,7 +21,7 @@ impl Scope {
         Self(if scope == default { String::new() } else { format!("{scope}/") })
     }
 
-    /// The same scope below the name of a tenant and a slash.
+    /// This scope inside a tenant: prefixed with the tenant's name and a slash.
     pub(crate) fn below(self, root: &str) -> Self {
         Self(format!("{root}{}", self.0))
     }

@@ -6,7 +6,8 @@ use symbolon_protocol::limits::SECRETS_BYTES;
 
 use super::handle::Backend;
 
-/// More than the quota has room for, since a secret's record alone exceeds 64 bytes. It ends a lying node's list.
+/// More than the quota has room for, since a secret's record alone exceeds 64 bytes. It ends an endless list from a
+/// Byzantine node.
 const MOST_ENTRIES: u64 = SECRETS_BYTES / 64;
 
 impl Backend {
@@ -15,7 +16,7 @@ impl Backend {
         entries(&self.client().with_confirmed_lists(), folder).await
     }
 
-    /// [`Backend::secret_folder`] for a list that is only shown, and may be one node's word.
+    /// [`Backend::secret_folder`] for a list that is only shown, and may come from a single node.
     pub(crate) async fn browse_secret_folder(&self, folder: &str) -> Result<Vec<String>, Error> {
         entries(self.client(), folder).await
     }

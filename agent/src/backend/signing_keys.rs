@@ -91,7 +91,7 @@ fn offer<T>(key: &VerifiedKey, describe: Describe<T>) -> Result<T, String> {
     describe(key, key.any_active().ok_or_else(|| format!("it is {}", state()))?)
 }
 
-/// These protocols have no room for the reason of a refusal, so it goes to the log.
+/// Logs the reason for a refusal, because SSH and PKCS#11 have no field for it.
 pub(crate) fn log_refusal(error: &Error) {
     let request = error.request_id().map(tracing::field::display);
     tracing::warn!(code = %error.code(), request, "refused: {}", escape::line(error.message()));

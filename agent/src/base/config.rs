@@ -162,7 +162,9 @@ impl IssuerSettings {
             Self { mount: Some(mount), .. } if mount.starts_with("auth/") || mount.split('/').any(str::is_empty) => {
                 "has an invalid `mount`: give the path below auth/, without a slash at either end"
             }
-            Self { default_role: Some(role), .. } if Name::new(role).is_err() => "has a `default_role` that is no name",
+            Self { default_role: Some(role), .. } if Name::new(role).is_err() => {
+                "has a `default_role` that is not a valid name"
+            }
             _ => return None,
         })
     }
@@ -231,7 +233,7 @@ impl LoginSettings {
             Some(format!("issuer {number} {problem}"))
         });
         of_issuer.or_else(|| match self.console.as_ref()? {
-            console if Name::new(&console.role).is_err() => Some("the console's `role` is no name".to_owned()),
+            console if Name::new(&console.role).is_err() => Some("the console's `role` is not a valid name".to_owned()),
             console if !console.url.starts_with("https://") && !console.url.starts_with("http://") => {
                 Some("the console's `url` must start with https:// or http://".to_owned())
             }
@@ -351,7 +353,7 @@ impl Settings {
 
     fn problem(&self) -> Option<String> {
         if !(1..=MAX_TIMEOUT_SECONDS).contains(&self.timeout_seconds) {
-            return Some(format!("`timeout_seconds` is 1 to {MAX_TIMEOUT_SECONDS}"));
+            return Some(format!("`timeout_seconds` must be from 1 to {MAX_TIMEOUT_SECONDS}"));
         }
         if let Some(problem) = self.login.as_ref().and_then(LoginSettings::problem) {
             return Some(problem);

@@ -102,7 +102,7 @@ pub(crate) struct Validity {
 }
 
 impl Validity {
-    /// That of the certificate that expires first.
+    /// The validity of the certificate that expires first.
     pub(crate) fn earliest<'a>(certificates: impl IntoIterator<Item = &'a Certificate>) -> Option<Self> {
         let of = |certificate: &Certificate| {
             let validity = certificate.tbs_certificate().validity();

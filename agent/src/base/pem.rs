@@ -150,7 +150,9 @@ fn public_parts(text: &str) -> Result<Vec<Part>, String> {
             return Err("is PKCS#7: convert it with `openssl pkcs7 -print_certs`".to_owned());
         }
         if !is_public(&part.block) {
-            return Err(format!("has a block, number {number}, that is no certificate, request or public key in DER"));
+            return Err(format!(
+                "has a block, number {number}, that is not a certificate, request or public key in DER"
+            ));
         }
         parts.extend(Some(part).filter(|part| !part.is_commented_out));
     }

@@ -74,7 +74,7 @@ pub(crate) async fn resolve(flag: &str, address: &str) -> Result<SocketAddr, Err
         tokio::net::lookup_host(address.trim()).await.ok().and_then(|all| all.min_by_key(SocketAddr::is_ipv6));
     resolved.ok_or_else(|| {
         misconfigured(
-            format!("--{flag} {} is no HOST:PORT", escape::excerpt(address)),
+            format!("--{flag} {} is not HOST:PORT", escape::excerpt(address)),
             "give one such as 127.0.0.1:8200",
         )
     })

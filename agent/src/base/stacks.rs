@@ -13,7 +13,7 @@ const WIPED_BYTES: usize = if matches!(env!("OPT_LEVEL").as_bytes(), b"0") { 4 <
 /// The agent is idle when no call has ended for this long.
 const IDLE: Duration = Duration::from_secs(5);
 /// The longest that a worker waits for the others.
-const PATIENCE: Duration = Duration::from_millis(20);
+const TIMEOUT: Duration = Duration::from_millis(20);
 
 /// Wipes this thread's stack below the caller.
 pub(crate) fn wipe() {
@@ -60,6 +60,6 @@ impl Rendezvous {
         if *missing == 0 {
             self.complete.notify_all();
         }
-        drop(self.complete.wait_timeout_while(missing, PATIENCE, |missing| *missing > 0));
+        drop(self.complete.wait_timeout_while(missing, TIMEOUT, |missing| *missing > 0));
     }
 }

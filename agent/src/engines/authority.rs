@@ -42,7 +42,7 @@ pub(super) enum KeySource<'a> {
     Existing(&'a str),
     /// The mount has it already.
     Own(Key),
-    /// It is generated with a payload rule, and in a default suite unless the call names one.
+    /// A new key, which is generated with a payload rule, and in a default suite unless the call names one.
     New { default: KeySuite, rule: ContentRule },
 }
 
@@ -120,7 +120,9 @@ impl Mounted<'_> {
             KeySource::New { .. } if suite == Some(KeySuite::Rsa) => bad(format!(
                 "RSA keys cannot be generated without a dealer: run `symbolon key import NAME FILE`, and then {use_imported}"
             )),
-            KeySource::New { .. } if !fits_curve => bad("a generated CA key has 256 `key_bits`, on P-256 or Ed25519"),
+            KeySource::New { .. } if !fits_curve => {
+                bad("`key_bits` must be 256 for a generated CA key, which is P-256 or Ed25519")
+            }
             KeySource::New { default, rule } => self.generate_key(suite.unwrap_or(default), rule).await,
         }
     }

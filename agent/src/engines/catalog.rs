@@ -16,7 +16,7 @@ pub(crate) fn named(prefix: &str, own: &str) -> Result<Name> {
     let room = NAME_BYTES.saturating_sub(prefix.len());
     let name = Name::new(own).ok().and_then(|_| Name::new(&format!("{prefix}{own}")).ok());
     name.ok_or_else(|| {
-        Error::bad(format!("invalid name {:?}: here it has at most {room} of a-z A-Z 0-9 . _ -", excerpt(own)))
+        Error::bad(format!("invalid name {:?}: use at most {room} characters from a-z A-Z 0-9 . _ -", excerpt(own)))
     })
 }
 

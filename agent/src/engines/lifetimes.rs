@@ -3,7 +3,7 @@
 use symbolon_client::mounts::Mount;
 use symbolon_client::now_ms;
 
-/// They limit certificates and database users. KV and Transit have no leases.
+/// The mount settings that limit the lifetimes of certificates and database users. KV and Transit have no leases.
 pub(crate) const LEASES: [&str; 2] = ["default_lease_ttl", "max_lease_ttl"];
 /// Vault's default for both of those, in seconds.
 const DEFAULT_LEASE: u64 = 2_764_800;

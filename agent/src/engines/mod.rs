@@ -8,6 +8,7 @@
 //! takes the [`state::Engines`]. Nothing here knows HTTP: the Vault API has the paths, the replies and the status codes.
 
 pub(crate) mod authority;
+mod backoff;
 pub(crate) mod catalog;
 pub(crate) mod database;
 pub(crate) mod default_key;
@@ -16,7 +17,6 @@ pub(crate) mod lifetimes;
 pub(crate) mod mounted;
 pub(crate) mod outcome;
 pub(crate) mod pki;
-mod setback;
 pub(crate) mod settings;
 pub(crate) mod ssh;
 pub(crate) mod state;

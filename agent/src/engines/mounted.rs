@@ -30,7 +30,7 @@ impl<'a> Mounted<'a> {
         Ok(Self { caller, fields, engines, mount: engines.mount(mount, Age::Recent).await?, delegated: None })
     }
 
-    /// The same call, with the mount as it is now.
+    /// This call, with the mount as it is now.
     pub(crate) async fn refreshed(&self) -> Result<Self> {
         Ok(Self { mount: self.engines.mount(self.mount.path.as_str(), Age::Fresh).await?, ..*self })
     }

@@ -163,7 +163,7 @@ fn option_warnings(kind: CertType, critical: &Options, extensions: &Options) -> 
     });
     let of_extensions = extensions.iter().filter(|_| kind == CertType::User).filter_map(|(name, value)| {
         let problem = match name.as_str() {
-            name if CRITICAL_OPTIONS.contains(&name) => "only as a critical option does sshd apply",
+            name if CRITICAL_OPTIONS.contains(&name) => "sshd applies this only as a critical option:",
             name if is_flag(name) && !value.is_empty() => "sshd refuses a certificate with a value for",
             _ => return None,
         };
@@ -229,7 +229,7 @@ impl Role {
         match self.algorithm_signer.as_str() {
             "" | "default" | "rsa-sha2-256" => Ok(RsaScheme::Pkcs1Sha256),
             "rsa-sha2-512" => Ok(RsaScheme::Pkcs1Sha512),
-            _ => bad("`algorithm_signer` is rsa-sha2-256 or rsa-sha2-512"),
+            _ => bad("`algorithm_signer` must be rsa-sha2-256 or rsa-sha2-512"),
         }
     }
 
@@ -328,7 +328,7 @@ fn public_key(key: &Key) -> Result<String> {
     Ok(ssh_key::PublicKey::from(data).to_openssh().map_err(|error| Error::bad(error.to_string()))? + "\n")
 }
 
-/// The same for callers without a token.
+/// The CA's public key as a line for `TrustedUserCAKeys`, for callers without a token.
 pub(crate) async fn published_key(engines: &Engines, mount: &Mount) -> Result<String> {
     let load = || async { public_key(&engines.key_of(mount, Age::Fresh).await?.ok_or_else(Error::absent)?) };
     let name = mount.authority.as_ref().ok_or_else(Error::absent)?;
@@ -349,7 +349,7 @@ pub(crate) async fn configure(mounted: &Mounted<'_>) -> Result<Outcome> {
         Some("ed25519" | "ssh-ed25519") => Some(KeySuite::Ed25519),
         Some("ec" | "ecdsa-sha2-nistp256") => Some(KeySuite::EcdsaP256),
         Some("rsa" | "ssh-rsa") => Some(KeySuite::Rsa),
-        Some(_) => return bad("`key_type` is ssh-ed25519 or ecdsa-sha2-nistp256"),
+        Some(_) => return bad("`key_type` must be ssh-ed25519 or ecdsa-sha2-nistp256"),
     };
     let source = match (mounted.text("key_ref")?, mounted.fields.flag("generate_signing_key")?) {
         (Some(name), _) => KeySource::Existing(name),

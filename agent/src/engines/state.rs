@@ -7,11 +7,11 @@ use symbolon_client::logins::Owner;
 use symbolon_client::mounts::{Mount, MountPage};
 use symbolon_protocol::limits::TAG_BYTES;
 
+use super::backoff::Backoff;
 use super::catalog::Labels;
 use super::database::state::DatabaseState;
 use super::error::{Error, Result, own};
 use super::pki::state::PkiState;
-use super::setback::Setback;
 use crate::backend::{Age, Backend, Cache};
 use crate::base::config::EngineSettings;
 
@@ -25,7 +25,7 @@ pub(crate) struct Engines {
     /// By role and caller.
     deputies: Cache<(String, String), Arc<Backend>>,
     /// Callers without a token look up their mounts one at a time.
-    public_lookups: tokio::sync::Mutex<Setback>,
+    public_lookups: tokio::sync::Mutex<Backoff>,
     /// The public keys of SSH mounts, by key. Failures are kept too, since callers need no token.
     pub(super) ssh_keys: Cache<Name, Result<String>>,
     pub(super) pki: PkiState,
@@ -54,7 +54,7 @@ impl Engines {
         self.backend.mounts("", Age::Recent).await.map_err(own)
     }
 
-    /// One of those, according to a majority of the voters.
+    /// The mount at `path`, for callers without a token, according to a majority of the voters.
     pub(crate) async fn public_mount(&self, path: &Name) -> Result<Mount> {
         // Only an outage concerns the other mounts too.
         let lookup = async {

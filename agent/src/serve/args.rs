@@ -38,7 +38,7 @@ pub(crate) struct Args {
     /// Create the socket of --pkcs11 with mode 0660, so that members of the agent's group can sign
     #[arg(long, requires = "pkcs11")]
     pub(super) pkcs11_group: bool,
-    /// Let programs of --pkcs11 generate and destroy keys and store certificates, under names that start with this, such as dnssec/
+    /// Let --pkcs11 programs generate and destroy keys and store certificates, under this name prefix, such as dnssec/
     #[arg(long, value_name = "PREFIX/", requires = "pkcs11", conflicts_with = "keys", value_parser = pkcs11::parse_prefix)]
     pub(super) pkcs11_generate: Option<String>,
     /// Serve Vault's Transit, KV version 2, PKI, SSH and database engines on this HOST:PORT
@@ -62,22 +62,26 @@ pub(crate) struct Args {
     /// The HOST:PORT to which --tls relays connections, unencrypted
     #[arg(long, value_name = "ADDR", requires = "tls")]
     pub(super) upstream: Option<String>,
-    /// In PEM: the certificate of --tls, followed by its intermediates; or those of the keys of --pkcs11 and of their issuers
+    /// PEM file: for --tls, its certificate followed by the intermediates; for --pkcs11, the certificates of the keys
+    /// and of their issuers
     #[arg(long, value_name = "FILE", requires = "certified")]
     pub(super) cert: Option<PathBuf>,
-    /// For browsers: --key and --cert are those of a CA, which certifies a short-lived local key for these DNS names or addresses
+    /// For browsers: use --key and --cert as a CA, which certifies a short-lived local key for these DNS names or
+    /// addresses
     #[arg(long, value_name = "HOST,...", value_delimiter = ',', requires = "tls")]
     pub(super) leaf: Vec<String>,
     /// The lifetime of a --leaf certificate, which is renewed halfway
     #[arg(long, value_name = "SECONDS", requires = "leaf", default_value_t = 3600, value_parser = clap::value_parser!(u64).range(20..=90 * 86_400))]
     pub(super) leaf_seconds: u64,
-    /// For --kubernetes or --tls, its key. For --ssh and --pkcs11, offer only these keys, in this order [default: every key that the identity may sign with]
+    /// The key that --kubernetes or --tls uses. For --ssh and --pkcs11, offer only these keys, in this order [default:
+    /// every key that the identity may sign with]
     #[arg(long = "key", value_name = "KEY,...", value_delimiter = ',', value_parser = |text: &str| Name::new(text.trim()))]
     pub(super) keys: Vec<Name>,
     /// Serve metrics for Prometheus on this HOST:PORT, without TLS or authentication
     #[arg(long, value_name = "ADDR", conflicts_with_all = ["init", "parameters"])]
     pub(super) metrics: Option<String>,
-    /// Append a line of JSON for each call to this file, or with - to standard output. No call is served while that fails
+    /// Append a JSON line for each call to this file; - is standard output. Calls are refused while it cannot be
+    /// written
     #[arg(long, value_name = "FILE", conflicts_with_all = ["init", "parameters"])]
     pub(crate) audit_log: Option<PathBuf>,
     /// Tokens that --vault, --gcp and --console accept, one on each line
@@ -95,13 +99,13 @@ pub(crate) struct Args {
     /// Write a token, an access key, a TLS certificate and agent.toml into this directory, unless they exist, and exit
     #[arg(long, value_name = "DIR", group = "task", conflicts_with_all = ["ssh", "pkcs11", "vault", "aws", "gcp", "console", "kubernetes", "tls"])]
     pub(crate) init: Option<PathBuf>,
-    /// A further name or address for the certificate of --init
+    /// Additional DNS name or IP address for the certificate that --init writes
     #[arg(long = "host", value_name = "NAME", requires = "init", value_delimiter = ',', value_parser = init::host)]
     pub(crate) hosts: Vec<String>,
     /// With --init: also fetch the genesis file from this node, create an identity, and print the lines that register it
     #[arg(long, value_name = "HOST[:PORT]", requires_all = ["init", "cluster"], value_parser = bootstrap::parse_host)]
     pub(super) connect: Option<String>,
-    /// For --connect, the whole cluster id, from somebody you trust: it alone authenticates the cluster
+    /// For --connect, the full cluster id. Get it from a trusted source: nothing else authenticates the cluster
     #[arg(long, value_name = "ID", requires = "connect", value_parser = bootstrap::parse_cluster_id)]
     pub(super) cluster: Option<ClusterId>,
     /// For --connect, the client name to ask for

@@ -278,7 +278,7 @@ def test_it_appends_only_to_an_audit_log(cluster, start, log, shared_key):
     log.write_text("a token\n")
     flags = ["--ssh", log.with_name("ssh"), "--audit-log", log]
     refused = run(BIN / "symbolon-agent", *flags, env=cluster.env(), check=False, timeout=20)
-    assert refused.returncode != 0 and "it holds something else" in refused.stderr
+    assert refused.returncode != 0 and "the file is not an audit log" in refused.stderr
     assert log.read_text() == "a token\n"
 
     log.write_text('{"time":"cut short by a cra')

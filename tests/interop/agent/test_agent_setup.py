@@ -111,7 +111,7 @@ TWO_IDENTITIES = "[[client]]\ntoken_file = 'token'\n[[client]]\nidentity = 'othe
     [
         # The refusal comes before any bind.
         *((f"--{name} 0.0.0.0:0", None, "needs TLS") for name in ("vault", "aws", "gcp")),
-        ("--vault 8200", None, "no HOST:PORT"),
+        ("--vault 8200", None, "not HOST:PORT"),
         ("--vault 127.0.0.1:0", "", "needs a token"),
         ("--gcp 127.0.0.1:0", "", "needs a token"),
         ("--aws 127.0.0.1:0", "[[client]]\ntoken_file = 'token'", "needs an access key"),
@@ -129,7 +129,7 @@ TWO_IDENTITIES = "[[client]]\ntoken_file = 'token'\n[[client]]\nidentity = 'othe
         (
             "--vault 127.0.0.1:0 --token-file token",
             "[tls]\ncertificate = 'tls.crt'\nkey = 'second/tls.key'",
-            "do not fit",
+            "do not match",
         ),
     ],
 )

@@ -321,7 +321,7 @@ def test_a_bound_that_cannot_match_is_told_at_the_write(twins):
         "bound_subject": {"bound_subject": "repo:*"},
         "bound_audiences": {"bound_audiences": "*"},
         "has no value": {"bound_claims": {"c": []}},
-        "no integer": {"bound_claims": {"c": 1.5}},
+        "not an integer": {"bound_claims": {"c": 1.5}},
     }
 
     def warnings(role):
@@ -501,7 +501,7 @@ def test_an_owner_names_only_the_servers_of_its_configuration(running, issuer, e
         ]
         for url in urls:
             for method, name in (("jwt", "oidc_discovery_url"), ("jwt", "jwks_url"), ("kubernetes", "kubernetes_host")):
-                assert "may not name" in api.refusal(f"auth/named-{method}/config", **{name: url}), (name, url)
+                assert "may not use" in api.refusal(f"auth/named-{method}/config", **{name: url}), (name, url)
         assert other.requests == []
     assert f"Bearer {BEARER}" not in issuer.authorizations | elliptic.authorizations
 
@@ -510,7 +510,7 @@ def test_an_owner_names_only_the_servers_of_its_configuration(running, issuer, e
 
     run(BIN / "symbolon-agent", "--init", tmp_path)
     authority = (tmp_path / "tls.crt").read_text()
-    assert "may not name" in refusal(oidc_client_id="another")
+    assert "may not use" in refusal(oidc_client_id="another")
     assert "is not stored" in refusal(oidc_client_secret="another")
     assert "not in the `ca_file`" in refusal(oidc_discovery_ca_pem=authority)
     private = {"kubernetes_host": f"{elliptic.url}/private", "kubernetes_ca_cert": authority}
@@ -523,7 +523,7 @@ def test_an_agent_calls_no_stored_server_that_its_own_configuration_lacks(twins,
     with running.owner.agent(tmp_path) as other:
         api = twins.agent._replace(url=other.vault)
         before = len(issuer.requests)
-        assert "may not name" in api.log_in("jwt", jwt=token_of(issuer)).text
+        assert "may not use" in api.log_in("jwt", jwt=token_of(issuer)).text
         assert not sign_in(api, "oidc").ok
         assert len(issuer.requests) == before
         assert api.log_in("static", role="job", jwt=token_of(issuer)).ok

@@ -175,7 +175,7 @@ def test_a_writer_cannot_redirect_the_password(cluster, agent, shop):
         received = pool.map(lambda _: ask_for_the_password(), range(2))
         for change in elsewhere, {"username": "postgres"}, {"tls_ca": shop.postgres.ca}:
             for more in {}, {"password": None}, {"verify_connection": False}:
-                with pytest.raises(InvalidRequest, match="takes `password` too"):
+                with pytest.raises(InvalidRequest, match="requires `password` too"):
                     writer.write_data(shop.config, data=change | more)
         with pytest.raises(InvalidRequest, match="error verifying connection"):
             writer.write_data(shop.config, data=elsewhere | {"password": "the writer's"})

@@ -847,7 +847,7 @@ def test_bad_input_is_named(site, ca, name):
     empty.write("roles/web", **WEB)
     empty.refuses(400, "issuer", "issue/web", common_name=WWW)
     empty.refuses(400, "key import", "root/generate/internal", common_name="Root", key_type="rsa")
-    empty.refuses(400, "256 `key_bits`", "root/generate/internal", common_name="Root", key_bits=4096)
+    empty.refuses(400, "`key_bits` must be 256", "root/generate/internal", common_name="Root", key_bits=4096)
     empty.refuses(400, "generate/existing", "root/generate/internal", common_name="Root", key_ref=ca.key)
 
 

@@ -491,4 +491,4 @@ def test_transit_exports_a_public_key_in_openbaos_formats(site, name):
     key = ed25519.Ed25519PublicKey.from_public_bytes(b64decode(raw))
     assert default == raw
     assert key == serialization.load_der_public_key(b64decode(der)) == serialization.load_pem_public_key(pem.encode())
-    transit.refuses(400, "`format` is der or pem", f"export/public-key/{name}?format=jwk", "GET")
+    transit.refuses(400, "`format` must be der or pem", f"export/public-key/{name}?format=jwk", "GET")

@@ -82,7 +82,7 @@ def test_keys_with_slips_are_read_and_unused_ones_are_logged(broker, add_role):
         unused = {
             "for-encryption": ({"use": "enc"}, "its `use`"),
             "for-wrapping": ({"key_ops": ["wrapKey"]}, "its `key_ops`"),
-            "short": ({"n": b64url(modulus[:128])}, "an RSA key has 2048"),
+            "short": ({"n": b64url(modulus[:128])}, "an RSA key must have 2048"),
             "damaged": ({"n": "!"}, "its `n` is missing, or not base64"),
             "shared": ({"kty": "oct", "k": "aHVudGVyMg"}, "its `kty`"),
             "koblitz": ({"kty": "EC", "crv": "secp256k1"}, "its `crv`"),
@@ -145,7 +145,7 @@ def test_keys_follow_a_few_redirects_without_the_token(add_role, configured, tmp
                 return try_login(broker, role, issuer.token()).status_code, broker.log()
 
         assert status_and_log(mirror.jwks_uri)[0] == 200
-        for location, reason in (plain.jwks_uri, "redirects to no safe URL"), ("/jwks_uri", "more than 3 redirects"):
+        for location, reason in (plain.jwks_uri, "missing or not safe"), ("/jwks_uri", "more than 3 redirects"):
             status, log = status_and_log(location)
             assert status == 503 and reason in log
     assert issuer.authorizations == {"Bearer of-the-agent"}
@@ -185,7 +185,7 @@ def test_keys_and_reviews_go_through_a_proxy(add_role, configured, tmp_path):
         (['roles = [""]'], "invalid pattern in `roles`"),
         (['mount = "auth/staging"'], "invalid `mount`"),
         (['mount = "staging/"'], "invalid `mount`"),
-        (['default_role = "no name"'], "`default_role` that is no name"),
+        (['default_role = "no name"'], "`default_role` that is not a valid name"),
         (["", ""], "issuer 2 has the `url` of an earlier one"),
         (["", 'roles = ["a"]\nkeys_url = "http://127.0.0.1:1/a"'], "issuer 1 shares its `url` with another server"),
         (['default_role = "a"', 'roles = ["b"]\ndefault_role = "b"'], "issuer 2 has a second `default_role`"),

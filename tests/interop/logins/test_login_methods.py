@@ -65,7 +65,7 @@ def test_no_other_token_opens_a_session_or_reaches_a_log(broker, cluster, issuer
         "claim `sub`": [issuer.token(sub="stranger"), issuer.token(sub=None)],
         "algorithm is none": [f"{unsigned('none')}."],
         "algorithm is HS256": [confused],
-        "no JSON Web Token": ["hunter2-hunter2"],
+        "not a JSON Web Token": ["hunter2-hunter2"],
         "no key of the issuer": [
             jwt.encode(issuer.claims(), NEW_KEY["ES256"](), "ES256", {"kid": issuer.key_id}),
             f"{unsigned('ES256')}.{signature}",
@@ -102,7 +102,7 @@ def test_a_token_that_cannot_be_read_is_told_why(broker, issuer, role):
         (issuer.token(padding="x" * 30_000), "at most 32768 bytes"),
         (with_header(alg="ES256", kid=7), "header has the wrong type"),
         (signed(json.dumps(issuer.claims()), crit=["x"], x=1), "extension"),
-        (signed("text"), "no JSON object"),
+        (signed("text"), "not a JSON object"),
     ):
         with pytest.raises(InvalidRequest, match=reason):
             log_in(broker, role, token)

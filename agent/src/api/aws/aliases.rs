@@ -13,12 +13,12 @@ const ALIAS: &str = "alias";
 fn given<'a>(call: &'a Call<'_>) -> Result<&'a str> {
     let alias = call.text("AliasName")?;
     if alias.len() > 256 || !alias.bytes().all(|byte| byte.is_ascii_alphanumeric() || b":/_-".contains(&byte)) {
-        return invalid("`AliasName` has at most 256 of a-z A-Z 0-9 : / _ -");
+        return invalid("`AliasName` must have at most 256 characters from a-z A-Z 0-9 : / _ -");
     }
     if alias.strip_prefix("alias/").is_none_or(|own| own.is_empty() || own.starts_with("aws/") || own.contains(':')) {
         return Err(Error::new(
             "InvalidAliasNameException",
-            "an alias starts with `alias/` but not `alias/aws/`, and has no colon",
+            "an alias must start with `alias/` but not `alias/aws/`, and must have no colon",
         ));
     }
     Ok(alias)
@@ -56,7 +56,10 @@ pub(super) async fn set(call: &Call<'_>, is_update: bool) -> Result<Value> {
             if is_implicit(call, alias).await?
                 && alias.strip_prefix("alias/").and_then(|own| call.name(own)).as_ref() != Some(key.name()) =>
         {
-            return Err(Error::new("AlreadyExistsException", format!("{alias} stands for the key of that name")));
+            return Err(Error::new(
+                "AlreadyExistsException",
+                format!("{alias} is the implicit alias of the key with that name"),
+            ));
         }
         _ => {}
     }

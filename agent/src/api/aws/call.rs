@@ -62,7 +62,7 @@ impl Call<'_> {
         if lengths.contains(&blob.len()) {
             Ok(blob)
         } else {
-            invalid(format!("`{name}` has {} to {} bytes", lengths.start(), lengths.end()))
+            invalid(format!("`{name}` must have {} to {} bytes", lengths.start(), lengths.end()))
         }
     }
 
@@ -70,7 +70,7 @@ impl Call<'_> {
         match self.fields.integer(name)?.map(usize::try_from) {
             None => Ok(None),
             Some(Ok(number)) if range.contains(&number) => Ok(Some(number)),
-            Some(_) => invalid(format!("`{name}` is {} to {}", range.start(), range.end())),
+            Some(_) => invalid(format!("`{name}` must be from {} to {}", range.start(), range.end())),
         }
     }
 
@@ -79,7 +79,7 @@ impl Call<'_> {
         let Some(marker) = self.fields.text("Marker")? else { return Ok(String::new()) };
         let text = decode(&URL_SAFE, marker).and_then(|bytes| String::from_utf8(bytes.to_vec()).ok());
         let last = text.and_then(|text| text.strip_prefix(':').map(str::to_owned));
-        last.ok_or_else(|| Error::new("InvalidMarkerException", "the marker is not one that was returned"))
+        last.ok_or_else(|| Error::new("InvalidMarkerException", "the marker was not returned by an earlier call"))
     }
 
     pub(super) fn target(&self, key: Key) -> Target {
@@ -112,7 +112,7 @@ impl Call<'_> {
         Ok(Target { arn: format!("{arn}key/{}", self.key_id(key.name())), key })
     }
 
-    /// The same for operations that take no alias.
+    /// The key that `field` names, for operations that accept no alias.
     pub(super) async fn managed_key(&self, field: &str) -> Result<Target> {
         let given = self.text(field)?;
         if given.starts_with("alias/") || given.contains(":alias/") {

@@ -179,12 +179,12 @@ fn input<'a>(call: &Call<'_>, target: &Target, message: &'a [u8]) -> Result<Inpu
     let is_digest = match (call.fields.text("MessageType")?, target.key.suite().spec().signs_digests) {
         (None | Some("RAW"), _) => false,
         (Some("DIGEST"), true) => true,
-        (_, true) => return invalid("`MessageType` is RAW or DIGEST"),
+        (_, true) => return invalid("`MessageType` must be RAW or DIGEST"),
         (_, false) => return invalid(format!("`MessageType` must be RAW for {algorithm}")),
     };
     let scheme = RsaScheme::ALL.iter().copied().find(|scheme| rsa_algorithm(*scheme) == algorithm);
     Input::new(message, is_digest, scheme)
-        .or_else(|length| invalid(format!("a digest for {algorithm} has {length} bytes")))
+        .or_else(|length| invalid(format!("a digest for {algorithm} must have {length} bytes")))
 }
 
 pub(super) async fn sign(call: &Call<'_>) -> Result<Value> {

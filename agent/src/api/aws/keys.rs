@@ -62,7 +62,7 @@ fn template(call: &Call<'_>) -> Result<Template> {
 fn with_description(call: &Call<'_>, change: EntryChange) -> Result<EntryChange> {
     match call.fields.text("Description")? {
         Some(text) if text.chars().count() > DESCRIPTION_CHARS => {
-            invalid(format!("`Description` has at most {DESCRIPTION_CHARS} characters"))
+            invalid(format!("`Description` must have at most {DESCRIPTION_CHARS} characters"))
         }
         Some(text) => Ok(change.with_label(DESCRIPTION, text)),
         None => Ok(change),

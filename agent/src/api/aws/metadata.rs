@@ -110,7 +110,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Value> {
     let after = call.marker()?;
     let limit = call.number("Limit", 1..=1000)?.unwrap_or(100);
     if !after.is_empty() && symbolon_client::Name::new(&after).is_err() {
-        return Err(Error::new("InvalidMarkerException", "the marker is not one of ListKeys"));
+        return Err(Error::new("InvalidMarkerException", "the marker was not returned by ListKeys"));
     }
     // No other account shares keys with this one.
     let owners = call.fields.list("ResourceOwners", "strings", |owner| Some(owner.as_str()? == "SELF"))?;
@@ -140,7 +140,7 @@ pub(super) async fn rotations(call: &Call<'_>) -> Result<Value> {
     let with_first = match call.fields.text("IncludeKeyMaterial")? {
         None | Some("ROTATIONS_ONLY") => false,
         Some("ALL_KEY_MATERIAL") => true,
-        Some(_) => return invalid("`IncludeKeyMaterial` is ROTATIONS_ONLY or ALL_KEY_MATERIAL"),
+        Some(_) => return invalid("`IncludeKeyMaterial` must be ROTATIONS_ONLY or ALL_KEY_MATERIAL"),
     };
     let Target { key, arn } = call.managed_key("KeyId").await?;
     let mut entries = Vec::new();

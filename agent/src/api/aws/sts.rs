@@ -105,14 +105,16 @@ async fn log_in(credentials: &Credentials, request: &Request, fields: Fields) ->
         }
         _ => {
             return invalid(
-                "`RoleArn` is arn:aws:iam::ACCOUNT:role/NAME, with any 12 digits and the name of a login role",
+                "`RoleArn` must be arn:aws:iam::ACCOUNT:role/NAME, with any 12 digits and the name of a login role",
             );
         }
     };
     let duration = match fields.integer("DurationSeconds")?.map(u64::try_from) {
         None => None,
         Some(Ok(seconds)) if DURATIONS_S.contains(&seconds) => Some(Duration::from_secs(seconds)),
-        Some(_) => return invalid(format!("`DurationSeconds` is {} to {}", DURATIONS_S.start(), DURATIONS_S.end())),
+        Some(_) => {
+            return invalid(format!("`DurationSeconds` must be from {} to {}", DURATIONS_S.start(), DURATIONS_S.end()));
+        }
     };
     let login = Login {
         peer: request.peer(),

@@ -18,7 +18,7 @@ pub(super) fn given(call: &Call<'_>) -> Result<EntryChange> {
         let name = tag.text("TagKey")?.unwrap_or_default();
         let value = tag.text("TagValue")?.unwrap_or_default();
         if !(1..=128).contains(&name.chars().count()) || value.chars().count() > 256 {
-            return invalid("a tag's key has 1 to 128 characters, and its value at most 256");
+            return invalid("a tag's key must have 1 to 128 characters, and its value at most 256");
         }
         if name.get(..4).is_some_and(|start| start.eq_ignore_ascii_case("aws:")) {
             return Err(Error::new("TagException", "Tags beginning with aws: are reserved"));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use symbolon_client::describe::proposal::{
-    difference, headline, justification, marked_requester, requester, side_effects, standing, what,
+    difference, headline, justification, marked_requester, requester, side_effects, status_lines, what,
 };
 use symbolon_client::{Client, Error, Proposal};
 use symbolon_protocol::error::ErrorCode;
@@ -100,7 +100,7 @@ async fn read(client: &Client, query: &Query) -> Result<Page, Error> {
     let mut lines = vec![what?];
     lines.extend(difference.as_ref().map(ToString::to_string));
     lines.extend(details.justification.as_deref().map(justification));
-    lines.extend(standing(&proposal));
+    lines.extend(status_lines(&proposal));
     let whole = lines.join("\n");
     let warnings = warnings.into_iter().map(|warning| text(format!("Warning: {warning}")).toned(Tone::Warning));
     let mut sections = vec![Section::listing("What is asked", &whole).with(warnings)];

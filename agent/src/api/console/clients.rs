@@ -86,7 +86,7 @@ fn allows_for_data(role: DataRole) -> &'static str {
     }
 }
 
-/// Its groups, without that of its tenant.
+/// A client's groups, without the group of its tenant.
 fn groups(access: &ClientAccess) -> impl Iterator<Item = &Name> {
     access.groups.iter().filter(|group| Tenant::of_group(group).is_none())
 }

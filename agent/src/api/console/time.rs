@@ -2,12 +2,12 @@
 
 use symbolon_client::describe::time::{format_duration, format_rounded, rfc3339};
 
-/// Such as `2027-01-31 12:00:00`. Every page says that times are in UTC.
+/// Formats a time like `2027-01-31 12:00:00`. Every page says that times are in UTC.
 pub(super) fn utc(ms: u64) -> String {
     rfc3339(ms).replace('T', " ").replace('Z', "")
 }
 
-/// Such as `5 minutes ago` or `in 7 days`.
+/// Formats a time relative to now, like `5 minutes ago` or `in 7 days`.
 pub(super) fn relative(ms: u64, now_ms: u64) -> String {
     let distance = format_rounded(ms.abs_diff(now_ms));
     if ms > now_ms { format!("in {distance}") } else { format!("{distance} ago") }

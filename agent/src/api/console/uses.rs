@@ -51,7 +51,7 @@ pub(super) async fn export(client: &Client, query: &Query) -> Result<Response, F
     let (export, content_type, extension) = match query.get("format") {
         Some("csv") => (Export::Csv, "text/csv; charset=utf-8", "csv"),
         Some("json") => (Export::Json, "application/json", "json"),
-        _ => return Err(Failure::new(400, "the format is csv or json")),
+        _ => return Err(Failure::new(400, "the format must be csv or json")),
     };
     let found = search(client, query, EXPORT_ROWS).await.map_err(|error| match error.code() {
         ErrorCode::InvalidArgument | ErrorCode::NotFound => Failure::new(400, error.message()),

@@ -27,7 +27,7 @@ impl Call<'_> {
             .and_then(|bytes| String::from_utf8(bytes.to_vec()).ok());
         match (token, usize::try_from(self.query.integer("pageSize")?.unwrap_or(0))) {
             (Some(after), Ok(size)) => Ok((after, if size == 0 { MAX_PAGE } else { size.min(MAX_PAGE) })),
-            _ => invalid("`pageToken` is not one that was returned, or `pageSize` is negative"),
+            _ => invalid("`pageToken` was not returned by an earlier call, or `pageSize` is negative"),
         }
     }
 
@@ -55,7 +55,7 @@ pub(super) fn page_of(call: &Call<'_>, name: &str, all: Vec<(String, Value)>) ->
     let start = match all.iter().position(|(id, _)| *id == after) {
         Some(last) => last + 1,
         None if after.is_empty() => 0,
-        None => return invalid("`pageToken` is not one that was returned"),
+        None => return invalid("`pageToken` was not returned by an earlier call"),
     };
     let (ids, items): (Vec<_>, Vec<_>) = all.into_iter().skip(start).take(size).unzip();
     Ok(page(name, items, ids.last().filter(|_| start + size < total).cloned(), Some(total)))

@@ -41,7 +41,7 @@ fn checked_text(call: &Call<'_>, name: &str, text: &str, limit: usize) -> Result
     let field = camel_case(name);
     let text = zeroize::Zeroizing::new(text.replace('+', "-").replace('/', "_"));
     let Some(bytes) = decode(&URL_SAFE, &text).filter(|bytes| bytes.len() <= limit) else {
-        return invalid(format!("`{name}` is base64 of at most {limit} bytes"));
+        return invalid(format!("`{name}` must be base64 of at most {limit} bytes"));
     };
     match call.body.integer(&format!("{field}Crc32c"))? {
         Some(given) if given != i64::from(crc32c::crc32c(&bytes)) => {
@@ -61,7 +61,7 @@ fn check_purpose(CryptoKey { key, resource }: &CryptoKey, purpose: KeyPurpose) -
         return Ok(());
     }
     precondition(format!(
-        "{resource} has purpose {}, and this takes {}",
+        "{resource} has purpose {}, but this call needs {}",
         purpose_name(key.purpose()),
         purpose_name(purpose)
     ))
@@ -132,7 +132,7 @@ pub(super) async fn sign(call: &Call<'_>, key: &CryptoKey, version: KeyVersion) 
     }))
 }
 
-/// Also of a rotated version, whose signatures still verify.
+/// Returns the public key of a version, even of a rotated one, whose signatures still verify.
 pub(super) fn public_key(call: &Call<'_>, key: &CryptoKey, version: KeyVersion) -> Result<Value> {
     check_purpose(key, KeyPurpose::Sign)?;
     let name = key.version_resource(version);

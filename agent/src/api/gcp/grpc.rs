@@ -46,7 +46,7 @@ pub(super) struct Method {
 impl Method {
     pub(super) async fn read(&self, request: &mut Request) -> Result<RestCall> {
         let malformed =
-            || Error::new(Code::InvalidArgument, format!("the body is no {} request", self.descriptor.name()));
+            || Error::new(Code::InvalidArgument, format!("the body is not a valid {} request", self.descriptor.name()));
         let message = DynamicMessage::decode(self.descriptor.input(), read_message(request).await?.as_slice());
         let json = serde_json::to_vec(&message.map_err(|_| malformed())?).map_err(|_| malformed())?;
         let query = Fields::parse(&Bytes::new(json))?;

@@ -32,21 +32,21 @@ fn seconds(fields: &Fields, name: &str, most_days: u64) -> Result<Option<u64>> {
     let Some(text) = fields.text(name)? else { return Ok(None) };
     match text.strip_suffix('s').and_then(|number| number.split('.').next()?.parse().ok()) {
         Some(seconds) if (DAY..=most_days * DAY).contains(&seconds) => Ok(Some(seconds)),
-        _ => invalid(format!("`{name}` is {DAY}s to {}s", most_days * DAY)),
+        _ => invalid(format!("`{name}` must be from {DAY}s to {}s", most_days * DAY)),
     }
 }
 
 /// The period and the next time, in milliseconds. A time that has passed means soon.
 fn rotation(fields: &Fields, purpose: KeyPurpose) -> Result<(Option<u64>, Option<u64>)> {
     let parse = |text: &str| u64::try_from(text.parse::<jiff::Timestamp>().ok()?.as_millisecond()).ok();
-    let unreadable = || Error::new(Code::InvalidArgument, "`nextRotationTime` is no RFC 3339 time");
+    let unreadable = || Error::new(Code::InvalidArgument, "`nextRotationTime` is not an RFC 3339 time");
     let next_ms = fields.text("nextRotationTime")?.map(|text| parse(text).ok_or_else(unreadable)).transpose()?;
     let every_ms = seconds(fields, "rotationPeriod", 36_500)?.map(|seconds| seconds * 1000);
     if purpose != KeyPurpose::Encrypt && every_ms.or(next_ms).is_some() {
         return invalid("only keys for ENCRYPT_DECRYPT rotate automatically");
     }
     if next_ms.is_some_and(|at_ms| at_ms.saturating_sub(now_ms()) > symbolon_protocol::limits::SCHEDULE_AHEAD_MS) {
-        return invalid("`nextRotationTime` is at most ten years ahead");
+        return invalid("`nextRotationTime` must be at most ten years ahead");
     }
     Ok((every_ms, next_ms.map(|at_ms| at_ms.max(now_ms() + 60_000))))
 }

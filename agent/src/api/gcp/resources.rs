@@ -11,7 +11,7 @@ pub(super) const DEFAULT_RING: &str = "default";
 pub(super) fn check_id(id: &str) -> Result<()> {
     let is_id = (1..=63).contains(&id.len())
         && id.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-'));
-    if is_id { Ok(()) } else { invalid("an id has 1 to 63 of a-z A-Z 0-9 _ -") }
+    if is_id { Ok(()) } else { invalid("an id must have 1 to 63 characters from a-z A-Z 0-9 _ -") }
 }
 
 /// A key ring, which need not exist.

@@ -94,7 +94,7 @@ pub(super) async fn list(call: &Call<'_>, key: &CryptoKey) -> Result<Value> {
     match call.query.text("orderBy")?.unwrap_or_default() {
         "" | "name" => {}
         "name desc" => all.reverse(),
-        _ => return invalid("`orderBy` is `name` or `name desc`"),
+        _ => return invalid("`orderBy` must be `name` or `name desc`"),
     }
     page_of(call, "cryptoKeyVersions", all)
 }

@@ -48,7 +48,7 @@ impl ToSign {
     }
 }
 
-/// The same number in 32 bytes. ECDSA uses only the first 256 bits of a longer digest.
+/// Pads or truncates a digest to 32 bytes. ECDSA uses only the first 256 bits of a longer digest.
 fn to_scalar_width(digest: &[u8]) -> Result<[u8; 32], Error> {
     if !(20..=64).contains(&digest.len()) {
         return Err(Error::new(ErrorCode::TooLarge, "CKM_ECDSA takes a digest of 20 to 64 bytes"));

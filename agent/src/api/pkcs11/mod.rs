@@ -154,8 +154,8 @@ impl Tokens {
 }
 
 fn verify(public_key: &[u8], mechanism: CK_MECHANISM_TYPE, data: Vec<u8>, signature: &[u8]) -> Result<bool, Error> {
-    let key =
-        from_spki_der(public_key).ok_or_else(|| Error::new(ErrorCode::NotFound, "the public key is of no suite"))?;
+    let key = from_spki_der(public_key)
+        .ok_or_else(|| Error::new(ErrorCode::NotFound, "the public key belongs to no supported suite"))?;
     let ToSign { data, is_digest, scheme } = ToSign::new(key.suite(), mechanism, data)?;
     Ok(Input::new(&data, is_digest, scheme).is_ok_and(|input| input.verifies(&key, signature)))
 }

@@ -105,7 +105,7 @@ impl Key {
         Ok(Self { signer, public_key, is_generated, attributes })
     }
 
-    /// Its PKCS#11 URI (RFC 7512).
+    /// The key's PKCS#11 URI (RFC 7512).
     pub(super) fn uri(&self) -> String {
         format!("pkcs11:token={};object={}", self.public_key.suite(), self.signer.key.replace('/', "%2F"))
     }
@@ -221,12 +221,12 @@ impl Certificate {
         self.public_key.as_ref() == Some(&key.public_key)
     }
 
-    /// Its label is its subject.
+    /// The certificate as an object, with its subject as the label.
     pub(super) fn object(&self) -> Object {
         object(CKO_CERTIFICATE, self.attributes.iter().cloned().chain([(CKA_LABEL, self.subject.clone().into())]))
     }
 
-    /// It takes the label and the id of its private key.
+    /// The certificate as an object, with the label and the id of its private key.
     fn object_beside(&self, key: &Object) -> Object {
         let mut object = self.object();
         let shared = key.attributes.iter().filter(|(kind, _)| [CKA_LABEL, CKA_ID].contains(kind));
@@ -276,7 +276,7 @@ fn object(class: CK_OBJECT_CLASS, own: impl Iterator<Item = Attribute>) -> Objec
     }
 }
 
-/// The same with attributes that a program has set, and may set again.
+/// Makes an object modifiable, and adds the attributes that a program has set.
 pub(super) fn modifiable(mut object: Object, unique_id: String, own: &Attributes) -> Object {
     object.attributes.extend([
         flag(CKA_MODIFIABLE, true),

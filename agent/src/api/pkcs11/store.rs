@@ -64,9 +64,9 @@ fn deletion_refusal(error: Error) -> Refusal {
 pub(crate) fn parse_prefix(text: &str) -> Result<String, String> {
     let longest = NAME_BYTES - 2 * RANDOM_BYTES;
     let is_valid = text.ends_with('/') && text.len() <= longest && Name::new(&format!("{text}0")).is_ok();
-    is_valid
-        .then(|| text.to_owned())
-        .ok_or_else(|| format!("it starts the name of a key, ends with /, and has at most {longest} bytes"))
+    is_valid.then(|| text.to_owned()).ok_or_else(|| {
+        format!("the prefix must be the start of a valid key name, end with /, and have at most {longest} bytes")
+    })
 }
 
 /// One of the objects that a name may stand for.
@@ -238,7 +238,7 @@ impl Store {
         if offered.len() >= MAX_KEYS || !Box::pin(self.has_room_for_key()).await.map_err(refusal)? {
             return refuse(
                 CKR_DEVICE_MEMORY,
-                format!("at most {KEYS} keys lie below `{}`, and {MAX_KEYS} are offered", self.prefix),
+                format!("at most {KEYS} keys can be under `{}`, and at most {MAX_KEYS} are offered", self.prefix),
             );
         }
         let mut labels =

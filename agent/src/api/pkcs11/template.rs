@@ -60,13 +60,13 @@ fn names(
             _ if WISHES.contains(&kind) || check_own(kind, value)? => None,
             CKA_CLASS => (!is_number(value, class)).then_some("the template is of another class"),
             CKA_TOKEN => {
-                (!is_on && class != CKO_PUBLIC_KEY).then_some("no object ends with its session: set CKA_TOKEN")
+                (!is_on && class != CKO_PUBLIC_KEY).then_some("session objects are not supported: set CKA_TOKEN")
             }
             CKA_MODIFIABLE | CKA_DESTROYABLE => {
-                (!is_on).then_some("no object is fixed: lock a key with `symbolon key policy`")
+                (!is_on).then_some("unmodifiable objects are not supported: lock a key with `symbolon key policy`")
             }
-            CKA_START_DATE | CKA_END_DATE => is_on.then_some("an object has no dates"),
-            CKA_TRUSTED => is_on.then_some("no object is trusted"),
+            CKA_START_DATE | CKA_END_DATE => is_on.then_some("start and end dates are not supported"),
+            CKA_TRUSTED => is_on.then_some("CKA_TRUSTED is not supported"),
             _ => return refuse(CKR_ATTRIBUTE_TYPE_INVALID, format!("attribute {kind:#x} cannot be set")),
         };
         problem.map_or(Ok(()), |problem| refuse(CKR_ATTRIBUTE_VALUE_INVALID, problem))?;
@@ -102,8 +102,10 @@ pub(super) fn of_key(
             }
             CKA_KEY_TYPE => (!is_number(value, kind.key_type)).then_some("the template is of another type of key"),
             CKA_SIGN => (!is_on && class == CKO_PRIVATE_KEY).then_some("a key of this token only signs"),
-            CKA_EXTRACTABLE => is_on.then_some("no whole key exists, so none can be extracted"),
-            CKA_ALWAYS_AUTHENTICATE => is_on.then_some("there is no PIN to ask for"),
+            CKA_EXTRACTABLE => is_on.then_some("the private key exists only as shares, so it cannot be extracted"),
+            CKA_ALWAYS_AUTHENTICATE => {
+                is_on.then_some("CKA_ALWAYS_AUTHENTICATE is not supported, because the token has no PIN")
+            }
             _ => return Ok(false),
         };
         problem.map_or(Ok(true), |problem| refuse(CKR_ATTRIBUTE_VALUE_INVALID, problem))

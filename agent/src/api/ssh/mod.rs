@@ -22,7 +22,7 @@ use crate::base::audit::{self, Peer};
 use crate::base::calls;
 use crate::base::metrics::Service;
 
-/// The same as in OpenSSH's agent.
+/// The size limit of a message, as in OpenSSH's agent.
 const MAX_MESSAGE_BYTES: usize = 256 * 1024;
 
 /// Answers the requests of one connection, in order.

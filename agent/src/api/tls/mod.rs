@@ -90,7 +90,7 @@ pub(crate) struct Proxy {
 impl Proxy {
     pub(crate) async fn new(client: &Client, source: Source, upstream: &str) -> Result<Arc<Self>, Error> {
         let upstream = address(upstream)
-            .map_err(|_| misconfigured("--upstream is no HOST:PORT", "give one such as 127.0.0.1:8080"))?;
+            .map_err(|_| misconfigured("--upstream is not HOST:PORT", "give one such as 127.0.0.1:8080"))?;
         let Loaded { credential, validity, checked } = source.load(client).await?;
         match checked {
             Err(error) if error.code().row().fault == Fault::Caller => return Err(error),

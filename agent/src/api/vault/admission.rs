@@ -60,7 +60,7 @@ impl<'a> Admission<'a> {
         Ok(Self { call: Call { fields: admitted.fields.clone(), ..*call }, admitted, always_warns })
     }
 
-    /// The same for a call in a KV or Transit mount.
+    /// Like [`Self::new`], for a call in a KV or Transit mount.
     pub(super) fn in_mount(call: &Call<'a>, route: &Route<'_>, segments: &[&str]) -> Result<Self> {
         let mut admission = Self::new(call, &route.usual_path(segments))?;
         review_unknown(&mut admission.admitted.unknown, &call.fields, call.verb, route)?;

@@ -59,7 +59,7 @@ pub(super) struct Call<'a> {
 }
 
 impl Call<'_> {
-    /// The same call in a PKI, SSH or database mount.
+    /// This call, as a PKI, SSH or database engine at `mount` sees it.
     pub(super) async fn in_mount(&self, mount: &str) -> Result<Mounted<'_>> {
         let engines = self.engines.ok_or_else(|| Error::bad(NO_IDENTITY))?;
         let delegated = self.permit.map(|permit| permit.writes);

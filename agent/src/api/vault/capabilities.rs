@@ -125,7 +125,7 @@ async fn by_policies(acl: &Acl, owner: &Delegator, path: &str) -> Result<Capabil
 /// What decides for a token.
 enum Decider {
     Policies(Acl, Arc<Delegator>),
-    /// It is an owner's.
+    /// The token is an owner's.
     Root,
     Cluster(Arc<Backend>),
 }

@@ -162,7 +162,7 @@ pub(super) async fn data_key(call: &Call<'_>, named: &Named<'_>, with_plaintext:
         128 => random(16),
         256 => random(32),
         512 => random(64),
-        _ => return bad("invalid bit length: it is 128, 256 or 512"),
+        _ => return bad("invalid bit length: use 128, 256 or 512"),
     };
     let key = encrypting(named.find(Age::Recent).await?, "encryption")?;
     let mut result = seal(call.backend, &key, &call.fields, plaintext.clone()).await?;

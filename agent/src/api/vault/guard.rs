@@ -161,7 +161,9 @@ impl<'a> Permit<'a> {
     pub(super) fn check_route(&self, verb: Verb, mount: &Mount, route: &Route<'_>, own: &[&str]) -> Result<()> {
         let creates = match (mount.engine, route.endpoint) {
             (_, Endpoint::Key(id, _)) if is_literal_name(mount, id) => {
-                return Err(denied("this is how the agent itself names a key, which a token with policies may not do"));
+                return Err(denied(
+                    "this is the agent's internal name of a key, which a token with policies may not use",
+                ));
             }
             (Engine::Pki, Endpoint::Engine(["root"])) if !self.acl.at(&own.join("/")).allows(Capability::Sudo) => {
                 return Err(lacks("sudo", own));

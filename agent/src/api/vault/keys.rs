@@ -69,7 +69,7 @@ fn exported(key: &VerifyingKey, format: &str) -> Result<String> {
         "raw" if matches!(SigningAlgorithm::of(key.suite()), Some(SigningAlgorithm::Ed25519)) => Ok(public_text(key)),
         "pem" => Ok(to_pem(key)),
         "der" => to_spki_der(key).map(base64).or_else(|error| bad(error.to_string())),
-        _ => bad("`format` is der or pem, or for Ed25519 raw"),
+        _ => bad("`format` must be der or pem, or raw for Ed25519"),
     }
 }
 
@@ -153,7 +153,7 @@ pub(super) async fn mac_version(call: &Call<'_>, key: &Key) -> Result<Option<Key
     Ok(Some(wanted))
 }
 
-/// Those from `oldest` on that are neither revoked nor destroyed.
+/// The versions from `oldest` on that are neither revoked nor destroyed.
 fn shown_versions(key: &Key, oldest: KeyVersion) -> impl Iterator<Item = &VersionView> {
     key.versions()
         .filter(move |one| one.number >= oldest && (key.is_open(one.number) || one.state == KeyState::Suspended))
@@ -496,10 +496,7 @@ fn template(options: &Fields) -> Result<Template> {
         "hmac" => KeyPurpose::Derive,
         _ if kind.starts_with("rsa-") => return bad(symbolon_protocol::suite::NO_RSA),
         _ => {
-            return bad(format!(
-                "unknown key type {}: it is {DEFAULT_TYPE}, ed25519, ecdsa-p256 or hmac",
-                excerpt(kind)
-            ));
+            return bad(format!("unknown key type {}: use {DEFAULT_TYPE}, ed25519, ecdsa-p256 or hmac", excerpt(kind)));
         }
     };
     match options.integer("key_size")? {

@@ -441,7 +441,9 @@ async fn enable(call: &Call<'_>, own: &[&str], place: &Place) -> Result<Reply> {
         }
         (Some(mount), _) if place.reserved.is_none() || place.page.is_strict => return in_use(&mount),
         (Some(mount), _) => format!("it lies inside {}/", mount.path),
-        (None, None) => format!("a recorded path has at most {MOUNT_PATH_BYTES} of a-z A-Z 0-9 . _ - /"),
+        (None, None) => {
+            format!("a recorded path must have at most {MOUNT_PATH_BYTES} characters from a-z A-Z 0-9 . _ - /")
+        }
         (None, Some(_)) if !needs_record && !call.backend.is_upgraded().await? => {
             return enable_unrecorded(own, engine, None);
         }
@@ -555,7 +557,7 @@ async fn tune(call: &Call<'_>, place: &Place) -> Result<Reply> {
             mount.labels.remove(UNVERSIONED);
             mount.rules.max_versions = None;
         }
-        _ => return bad("a KV mount goes only from version 1 to version 2"),
+        _ => return bad("a KV mount's version can only be changed from 1 to 2"),
     }
     let has_other_version = is_unversioned(&mount) != is_unversioned(&before);
     if mount != before {

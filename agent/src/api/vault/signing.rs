@@ -40,7 +40,7 @@ impl Form {
 
     fn input(self, bytes: &[u8]) -> Result<Input<'_>> {
         Input::new(bytes, self.is_prehashed, self.scheme)
-            .or_else(|length| bad(format!("a prehashed input is a SHA-{} digest of {length} bytes", length * 8)))
+            .or_else(|length| bad(format!("a prehashed input must be a SHA-{} digest of {length} bytes", length * 8)))
     }
 }
 
@@ -49,7 +49,7 @@ fn rsa_scheme(fields: &Fields, hash: Option<&str>) -> Result<RsaScheme> {
     let padding = match fields.text("signature_algorithm")?.unwrap_or_default() {
         "" | "pss" => "pss",
         "pkcs1v15" => "pkcs1",
-        _ => return bad("unsupported rsa signature algorithm: it is pss or pkcs1v15"),
+        _ => return bad("unsupported rsa signature algorithm: use pss or pkcs1v15"),
     };
     let bits = hash.unwrap_or("sha2-256").strip_prefix("sha2-").unwrap_or_default();
     let Ok(scheme) = format!("{padding}-sha{bits}").parse::<RsaScheme>() else {
@@ -58,7 +58,7 @@ fn rsa_scheme(fields: &Fields, hash: Option<&str>) -> Result<RsaScheme> {
     let salt = fields.get("salt_length").map(|salt| salt.as_str().map_or_else(|| salt.to_string(), str::to_lowercase));
     let length = scheme.digest_bytes().to_string();
     if scheme.is_pss() && salt.is_some_and(|salt| !["", "auto", "0", "hash", "-1", &length].contains(&salt.as_str())) {
-        return bad(format!("salt_length is auto, hash or {length}: the salt is as long as the digest"));
+        return bad(format!("salt_length must be auto, hash or {length}: the salt is as long as the digest"));
     }
     Ok(scheme)
 }
@@ -89,7 +89,7 @@ fn signature_form(key: &Key, fields: &Fields, hash: &[&str]) -> Result<Form> {
     match fields.text("marshaling_algorithm")? {
         None | Some("asn1") => Ok(Form { is_jws: false, is_prehashed, scheme }),
         Some("jws") => Ok(Form { is_jws: true, is_prehashed, scheme }),
-        Some(_) => bad("invalid marshaling type: it is asn1 or jws"),
+        Some(_) => bad("invalid marshaling type: use asn1 or jws"),
     }
 }
 

@@ -15,7 +15,8 @@ use crate::http::{self, JSON, Response};
 
 /// The release whose API the agent follows. Clients choose features by it.
 const VERSION: &str = "1.19.0+symbolon";
-/// These pages need no token, so they must not cost a request to the cluster each.
+/// How long the cluster's health is cached. The health pages need no token, so they must not cost a request to the
+/// cluster each.
 const HEALTH_TTL: Duration = Duration::from_secs(1);
 /// Identities that are asked, in case one has been removed.
 const HEALTH_IDENTITIES: usize = 3;
@@ -79,7 +80,7 @@ impl Health {
         let (name, default) = if sealed { ("sealedcode", 503) } else { ("activecode", 200) };
         match u16::try_from(query.integer(name)?.unwrap_or(default)) {
             Ok(status @ 200..600) => send(status, body),
-            _ => bad(format!("`{name}` is no status code")),
+            _ => bad(format!("`{name}` is not an HTTP status code")),
         }
     }
 }

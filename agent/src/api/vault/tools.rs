@@ -34,7 +34,7 @@ fn encoded(fields: &Fields, default: &str, bytes: &[u8]) -> Result<String> {
     match fields.text("format")?.unwrap_or(default) {
         "hex" => Ok(hex::encode(bytes)),
         "base64" => Ok(base64(bytes)),
-        _ => bad("unsupported encoding format: it is hex or base64"),
+        _ => bad("unsupported encoding format: use hex or base64"),
     }
 }
 
@@ -42,10 +42,10 @@ pub(super) fn random(call: &Call<'_>, path: &[&str]) -> Result<Reply> {
     let count = match path {
         [] | ["platform" | "all"] => call.fields.integer("bytes")?.unwrap_or(32),
         [count] | ["platform" | "all", count] => count.parse().unwrap_or(0),
-        _ => return bad("unsupported entropy source: it is platform or all"),
+        _ => return bad("unsupported entropy source: use platform or all"),
     };
     let Some(count) = usize::try_from(count).ok().filter(|count| (1..=RANDOM_BYTES).contains(count)) else {
-        return bad(format!("`bytes` is 1 to {RANDOM_BYTES}"));
+        return bad(format!("`bytes` must be from 1 to {RANDOM_BYTES}"));
     };
     data(json!({"random_bytes": encoded(&call.fields, "base64", &random_bytes(count))?}))
 }

@@ -167,7 +167,7 @@ fn open(path: &Path) -> io::Result<File> {
     let length = existing.read_at(&mut start, 0)?;
     // A slip of the operator must not ruin an identity or a token file.
     if start.get(..length) != LINE_START.get(..length) {
-        return Err(io::Error::other("it holds something else"));
+        return Err(io::Error::other("the file is not an audit log"));
     }
     let mut last = [0];
     existing.read_exact_at(&mut last, found.len() - 1)?;

@@ -8,19 +8,20 @@ use super::table::Table;
 const DURATIONS: [&str; 8] = ["ttl", "period", "leeway", "duration", "interval", "buffer", "expiry", "_after"];
 /// Nobody could read these back before they are lost, or make do without them.
 const CREDENTIALS: &str = "password role_id tls_ca";
-/// These have no useful empty value: they are required, or choose one of several ways.
+/// The parameters that have no useful empty value: they are required, or choose one of several ways.
 const NEVER_EMPTY: &str = "alias_name_source bound_claims_type bound_service_account_names \
     bound_service_account_namespaces connection_url creation_statements db_name generate_signing_key key_type \
     leaf_not_after_behavior password_authentication plugin_name policy role_type type usage user_claim username";
-/// These are true by default, and restrict. A certificate with neither usage flag would serve any purpose.
+/// The parameters that are true by default, and restrict. A certificate with neither usage flag would serve any
+/// purpose.
 const SAFEGUARDS: &str = "client_flag enforce_hostnames require_cn server_flag verify_connection";
 
 /// What `null` does to a setting.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Null {
-    /// It stands for the empty text, which reads as false, zero, or an empty list or map.
+    /// A `null` stands for the empty text, which reads as false, zero, or an empty list or map.
     Empties,
-    /// It counts as not given, and draws a warning.
+    /// A `null` counts as not given, and draws a warning.
     Keeps,
 }
 

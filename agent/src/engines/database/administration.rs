@@ -62,7 +62,7 @@ pub(crate) async fn configure(mounted: &Mounted<'_>, name: &Name) -> Result<Opti
         settings.next_password.take_if(|_| is_moved || before.password != settings.password);
     } else if !before.password.is_empty() && is_moved {
         // A writer may not read the password, and so must not send it elsewhere.
-        return bad("changing `connection_url`, `username` or `tls_ca` takes `password` too");
+        return bad("changing `connection_url`, `username` or `tls_ca` requires `password` too");
     }
     // Once a server has passed the checks, neither a writer nor an attacker on the network can do away with them.
     settings.strictness =
@@ -185,12 +185,12 @@ async fn confirm_rotation(
 
 /// Waits briefly for the backup service, if the cluster has one: no other copy of a rotated password exists.
 async fn backup_warning(mounted: &Mounted<'_>) -> Option<String> {
-    const PATIENCE: Duration = Duration::from_secs(5);
+    const TIMEOUT: Duration = Duration::from_secs(5);
     const PAUSE: Duration = Duration::from_millis(100);
     let client = mounted.engines.backend.client();
     let started = Instant::now();
     let mut stored_ms = None;
-    while started.elapsed() < PATIENCE {
+    while started.elapsed() < TIMEOUT {
         let status = client.backup_status(0).await.ok()?;
         let oldest_ms = status.backlog?.oldest_ms?;
         if oldest_ms > *stored_ms.get_or_insert(status.overview.time_ms) {

@@ -33,7 +33,7 @@ const CONNECTION_BYTES: usize = SECRET_BYTES - 256;
 pub(super) enum Strictness {
     /// The server must pass every check, unless it is local or the URL disables TLS.
     Strict,
-    /// The same, until the server has been tried.
+    /// Like `Strict`, until the server has been tried.
     Untried,
     /// As libpq does.
     Lenient,

@@ -78,7 +78,7 @@ fn keyword_value(text: &str) -> Result<(String, &str)> {
             Some('\'') if is_quoted => break,
             Some(blank) if blank.is_whitespace() && !is_quoted => break,
             Some(other) => value.push(other),
-            None if is_quoted => return Err(invalid("has a quote that does not end")),
+            None if is_quoted => return Err(invalid("has an unclosed quote")),
             None => break,
         }
     }
@@ -152,7 +152,7 @@ fn hosts(pairs: &Pairs) -> Result<Vec<Host>> {
     }
     let number = |port: &str| if port.is_empty() { Ok(DEFAULT_PORT) } else { port.trim().parse() };
     let ports: std::result::Result<Vec<u16>, _> = ports.into_iter().map(number).collect();
-    let ports = ports.map_err(|_| invalid("has a port that is no number up to 65535"))?;
+    let ports = ports.map_err(|_| invalid("has a port that is not a number up to 65535"))?;
     if ports.len() > 1 && ports.len() != names.len() {
         return Err(invalid("must have one port, or one for each host"));
     }

@@ -131,8 +131,8 @@ impl User {
 
 /// Whether a user can log in.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Standing {
-    /// It can, or is still connected.
+pub(super) enum UserState {
+    /// The user can log in, or is still connected.
     Active,
     LockedOut,
     Expired,
@@ -212,8 +212,8 @@ impl Session {
         Ok(messages.into_iter().filter_map(first).collect())
     }
 
-    /// The same for what only the primary knows: its roles, locks and connections. A standby's answer may be out of date, and a pooler may choose one
-    /// for any transaction.
+    /// Like [`Self::query`], for what only the primary knows: its roles, locks and connections. A standby's answer may
+    /// be out of date, and a pooler may choose one for any transaction.
     async fn query_primary(&self, sql: &str) -> Result<Vec<String>> {
         match self.query(&format!("SELECT pg_is_in_recovery(); {sql}")).await?.split_first() {
             Some((is_standby, rows)) if is_standby == "f" => Ok(rows.to_vec()),
@@ -376,7 +376,7 @@ impl Session {
         self.query("COMMIT").await.map(drop)
     }
 
-    /// Its last query is atomic, even if a role's statements have ended the transaction.
+    /// Drops a user. The last query is atomic, even if a role's statements have ended the transaction.
     async fn drop_role(&self, user: &User, oid: u32, waits: &str) -> Result<()> {
         let name = escape_identifier(&user.name);
         let heir = escape_identifier(&user.heir());
@@ -404,7 +404,7 @@ impl Session {
     }
 
     /// The users that have a mount's comment, and a lease's name with this prefix.
-    pub(super) async fn users(&self, mount: &Name, prefix: &str) -> Result<Vec<(User, Standing)>> {
+    pub(super) async fn users(&self, mount: &Name, prefix: &str) -> Result<Vec<(User, UserState)>> {
         let sql = format!(
             "SELECT CASE WHEN rolvaliduntil < now() THEN 'expired ' \
              WHEN rolcanlogin OR oid IN (SELECT usesysid FROM pg_stat_activity) THEN 'active ' ELSE 'locked ' END \
@@ -414,13 +414,13 @@ impl Session {
             mark(mount)
         );
         let read = |row: &String| {
-            let (standing, name) = row.split_once(' ')?;
-            let standing = match standing {
-                "expired" => Standing::Expired,
-                "locked" => Standing::LockedOut,
-                _ => Standing::Active,
+            let (user_state, name) = row.split_once(' ')?;
+            let user_state = match user_state {
+                "expired" => UserState::Expired,
+                "locked" => UserState::LockedOut,
+                _ => UserState::Active,
             };
-            Some((User::parse(name)?, standing))
+            Some((User::parse(name)?, user_state))
         };
         Ok(self.query_primary(&sql).await?.iter().filter_map(read).collect())
     }
@@ -451,7 +451,9 @@ impl Pool {
         let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
         let session = match idle {
             // Its server may have closed it, fallen silent, or ceased to be the primary.
-            Some(idle) if matches!(timeout(self.server.patience(), idle.check_writable()).await, Ok(Ok(()))) => idle,
+            Some(idle) if matches!(timeout(self.server.connect_timeout(), idle.check_writable()).await, Ok(Ok(()))) => {
+                idle
+            }
             _ => self.adopt(match self.server.connect().await {
                 Ok((session, _)) => session,
                 Err(error) => retry(error).await?,

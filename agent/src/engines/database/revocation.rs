@@ -8,7 +8,7 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits::CREDENTIAL_LEASES_PER_REQUEST;
 
 use super::leases::{below, shown_id};
-use super::postgres::Standing;
+use super::postgres::UserState;
 use super::strays::{Scope, Search, Stray};
 use crate::engines::error::{Error, ErrorKind, Result, own};
 use crate::engines::mounted::Mounted;
@@ -20,7 +20,7 @@ async fn may_use(mounted: &Mounted<'_>, role: &Name) -> bool {
     mounted.caller.authorise("read secret", &LeaseTerms::path(&mounted.mount.path, role)).await.is_ok()
 }
 
-/// Its owner needs no further right, and anybody else the right to manage leases.
+/// Revokes a lease by its id. Its owner needs no further right, and anybody else the right to manage leases.
 pub(crate) async fn by_id(mounted: &Mounted<'_>, role: &Name, id: LeaseId) -> Result<()> {
     let caller = mounted.caller.client();
     let mount = &mounted.mount.path;
@@ -118,7 +118,7 @@ pub(crate) async fn by_prefix(mounted: &Mounted<'_>, namespace: &str, prefix: &[
     };
     let takes_all = includes_unknown || matches!(scope, Scope::Lease(..));
     let (due, kept): (Vec<_>, Vec<_>) =
-        search.strays.into_iter().partition(|stray| takes_all || stray.standing == Standing::Expired);
+        search.strays.into_iter().partition(|stray| takes_all || stray.user_state == UserState::Expired);
     let dropped = drop_strays(mounted, &due).await;
     failure.map_or(Ok(()), Err)?;
     check_none_works(namespace, mount, &kept)?;
@@ -140,7 +140,7 @@ fn scope_of(prefix: &[&str]) -> Option<Scope> {
 }
 
 fn check_none_works(namespace: &str, mount: &Name, strays: &[Stray]) -> Result<()> {
-    let active = strays.iter().filter(|stray| stray.standing == Standing::Active);
+    let active = strays.iter().filter(|stray| stray.user_state == UserState::Active);
     let roles = BTreeMap::from_iter(active.map(|stray| (stray.user.lease(), &stray.role)));
     if roles.is_empty() {
         return Ok(());

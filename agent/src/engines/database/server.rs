@@ -71,7 +71,7 @@ impl Server {
     }
 
     /// How long an address may take to answer. The last host gets its turn, also if each before it has two addresses.
-    pub(super) fn patience(&self) -> Duration {
+    pub(super) fn connect_timeout(&self) -> Duration {
         let share = SEARCH_TIMEOUT / u32::try_from(2 * self.hosts.len().max(1) - 1).unwrap_or(u32::MAX);
         self.config.get_connect_timeout().copied().unwrap_or(ADDRESS_TIMEOUT).min(share)
     }
@@ -111,7 +111,7 @@ impl Server {
     /// Whether a transport leads as far as the password; `None` after a failure that says nothing about that.
     async fn probe(&self, host: &Host, address: SocketAddr) -> Option<bool> {
         for tls in &self.transports {
-            match timeout(self.patience(), open(self.options(host, address), tls.as_ref())).await.ok()? {
+            match timeout(self.connect_timeout(), open(self.options(host, address), tls.as_ref())).await.ok()? {
                 Err(error) if rules_out_transport(&error) => {}
                 Err(error) => return has_cause(&error, "password missing").then_some(true),
                 Ok(_) => return Some(true),
@@ -121,7 +121,8 @@ impl Server {
     }
 
     async fn addresses(&self, host: &Host) -> Result<Vec<SocketAddr>> {
-        let found = timeout(self.patience(), lookup_host((host.name.as_str(), host.port))).await.map_err(|_| late())?;
+        let found =
+            timeout(self.connect_timeout(), lookup_host((host.name.as_str(), host.port))).await.map_err(|_| late())?;
         Ok(found.map_err(|error| unavailable(&[format!("the database is unavailable: {error}")]))?.collect())
     }
 
@@ -132,13 +133,13 @@ impl Server {
     async fn connect_among(&self, host: &Host, addresses: Vec<SocketAddr>) -> Result<(Session, Password)> {
         let mut causes = Vec::new();
         let turns = u32::try_from(self.hosts.len() * addresses.len()).unwrap_or(u32::MAX);
-        let patience = self.patience().min(SEARCH_TIMEOUT / turns.max(1));
+        let attempt_timeout = self.connect_timeout().min(SEARCH_TIMEOUT / turns.max(1));
         for address in addresses {
             let attempt = async {
                 let (session, password) = self.log_in(host, address).await?;
                 session.check_writable().await.map(|()| (session, password))
             };
-            match timeout(patience, attempt).await.unwrap_or_else(|_| Err(late())) {
+            match timeout(attempt_timeout, attempt).await.unwrap_or_else(|_| Err(late())) {
                 Ok(found) => return Ok(found),
                 Err(error) => causes.push(error.message),
             }

@@ -13,7 +13,7 @@ const EXPIRATION: &str = "{{expiration}}";
 /// A parameter that holds statements.
 pub(super) struct Kind {
     parameter: &'static str,
-    /// Those that are filled in beside [`NAMES`].
+    /// The templates that are filled in beside [`NAMES`].
     templates: &'static [&'static str],
 }
 

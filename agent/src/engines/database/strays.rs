@@ -11,7 +11,7 @@ use symbolon_client::leases::LeaseId;
 use symbolon_files::escape;
 use symbolon_protocol::limits::CREDENTIAL_LEASES_PER_REQUEST;
 
-use super::postgres::{Standing, User};
+use super::postgres::{User, UserState};
 use super::records::Folder;
 use crate::backend::Age;
 use crate::engines::error::{Error, Result, own};
@@ -33,9 +33,9 @@ impl Scope {
         }
     }
 
-    fn covers(&self, user: &User, standing: Standing) -> bool {
+    fn covers(&self, user: &User, user_state: UserState) -> bool {
         match self {
-            Self::Expired => standing == Standing::Expired,
+            Self::Expired => user_state == UserState::Expired,
             Self::Mount => true,
             Self::Role(role) => user.name() == User::of(role, &user.lease()).name(),
             Self::Lease(role, id) => user.name() == User::of(role, id).name(),
@@ -56,7 +56,7 @@ pub(super) struct Stray {
     pub(super) user: User,
     /// The one that was asked for, or else as the user's name spells it.
     pub(super) role: Name,
-    pub(super) standing: Standing,
+    pub(super) user_state: UserState,
     /// Every connection to a server finds all of its users.
     connection: Name,
 }
@@ -103,7 +103,7 @@ impl Engines {
             let borrowed = self.session(&database).await?;
             let mut users = borrowed.session.users(mount, &scope.name_prefix()).await?;
             borrowed.give_back();
-            users.retain(|(user, standing)| scope.covers(user, *standing));
+            users.retain(|(user, user_state)| scope.covers(user, *user_state));
             Ok::<_, Error>(users)
         };
         // A lease is recorded before its user exists, and closed after it is gone. So a user that is there before and
@@ -119,9 +119,9 @@ impl Engines {
         if unknown.is_empty() {
             return Ok(Vec::new());
         }
-        let stray = |(user, standing): (User, Standing)| {
+        let stray = |(user, user_state): (User, UserState)| {
             let role = scope.role().unwrap_or(user.role()).clone();
-            Stray { user, role, standing, connection: connection.clone() }
+            Stray { user, role, user_state, connection: connection.clone() }
         };
         Ok(list().await?.into_iter().filter(|(user, _)| unknown.contains(&user.lease())).map(stray).collect())
     }
@@ -136,7 +136,7 @@ impl Engines {
                 Ok(Some(role)) if role.db_name == stray.connection.as_str() => {
                     match self.drop_stray(mount, stray, &role.revocation_statements).await {
                         // A user's name does not tell `a.b` from `a-b`, so these may be another role's statements.
-                        Err(_) if stray.standing == Standing::Expired => others.push(stray),
+                        Err(_) if stray.user_state == UserState::Expired => others.push(stray),
                         dropped => result = dropped.and(result),
                     }
                 }

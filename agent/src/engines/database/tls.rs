@@ -57,7 +57,7 @@ fn certificates(pem: &str) -> Vec<CertificateDer<'static>> {
 struct Verifier {
     check: Check,
     given: Vec<CertificateDer<'static>>,
-    /// The same, parsed.
+    /// The trusted CA certificates, parsed.
     trusted: Vec<Certificate>,
     algorithms: WebPkiSupportedAlgorithms,
 }

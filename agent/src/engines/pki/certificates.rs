@@ -95,7 +95,7 @@ pub(crate) async fn issue(mounted: &Mounted<'_>, issuer: Option<&str>, role: &st
     let as_pkcs8 = match mounted.text("private_key_format")? {
         None | Some("der" | "pem") => false,
         Some("pkcs8") => true,
-        Some(_) => return bad("`private_key_format` is der or pkcs8"),
+        Some(_) => return bad("`private_key_format` must be der or pkcs8"),
     };
     let key = kind.generate().await?;
     let format = issuance.format;

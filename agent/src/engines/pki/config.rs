@@ -178,7 +178,7 @@ impl Config for CrlSettings {
 impl Settings for CrlSettings {
     fn validate(&mut self) -> Result<()> {
         if !(2..=366 * 86_400).contains(&self.expiry) {
-            return bad("`expiry` is 2 seconds to 366 days");
+            return bad("`expiry` must be from 2 seconds to 366 days");
         }
         Ok(())
     }
@@ -275,7 +275,7 @@ pub(crate) async fn configure<C: Config>(mounted: &Mounted<'_>) -> Result<Value>
     Ok(changed.shown())
 }
 
-/// The same for the settings that make up the URLs in certificates, with a warning if those are incomplete.
+/// Like [`configure`], for the settings that make up the URLs in certificates, with a warning if those are incomplete.
 pub(crate) async fn configure_urls<C: Config>(mounted: &Mounted<'_>) -> Result<Outcome> {
     let data = configure::<C>(mounted).await?;
     let labels = labels(mounted).await.unwrap_or_default();

@@ -27,11 +27,11 @@ use crate::engines::state::Engines;
 
 /// A CA certificate of a mount.
 pub(crate) struct Entry {
-    /// It follows from the certificate, so it never stands for another one.
+    /// The issuer's id. It is derived from the certificate, so it never stands for another one.
     pub(crate) id: String,
     pub(crate) certificate: Document,
     pub(super) record: IssuerRecord,
-    /// Its key, if the mount may sign with that.
+    /// The issuer's key, if the mount may sign with it.
     pub(super) key: Option<Name>,
     /// The ids of its [parents](Issuers::parents).
     parents: OnceLock<Vec<String>>,
@@ -257,8 +257,8 @@ impl Issuers {
         pinned
     }
 
-    /// Its ancestors, where a cross-certificate takes the place of its root. Whoever trusts that root has it already, and GnuTLS
-    /// and Java's key stores refuse a chain with both.
+    /// The ancestors of an issuer, where a cross-certificate takes the place of its root. Whoever trusts that root has
+    /// it already, and GnuTLS and Java's key stores refuse a chain with both.
     pub(super) fn found_chain<'a>(&'a self, entry: &'a Entry) -> Vec<&'a Entry> {
         let all = self.ancestors(entry);
         let is_replaced = |root: &Entry| root.is_root() && all.iter().any(|one| !one.is_root() && one.is_same_ca(root));

@@ -38,7 +38,7 @@ impl KeyType {
             ("ec", Ok(0)) => Ok(Self::Ec(256)),
             ("ec", Ok(bits @ (256 | 384 | 521))) => Ok(Self::Ec(bits)),
             ("ed25519", _) => Ok(Self::Ed25519),
-            _ => bad("`key_type` is rsa with 2048, 3072 or 4096 `key_bits`, ec with 256, 384 or 521, or ed25519"),
+            _ => bad("`key_type` must be rsa with 2048, 3072 or 4096 `key_bits`, ec with 256, 384 or 521, or ed25519"),
         }
     }
 
@@ -77,7 +77,7 @@ impl KeyType {
         }
     }
 
-    /// Those of some usages that such a key can have (RFC 3279, 8813 and 9295).
+    /// The subset of `usages` that a key of this type can have (RFC 3279, 8813 and 9295).
     fn possible(self, usages: FlagSet<KeyUsages>) -> FlagSet<KeyUsages> {
         let agreement = KeyUsages::KeyAgreement | KeyUsages::EncipherOnly | KeyUsages::DecipherOnly;
         let encryption = KeyUsages::KeyEncipherment | KeyUsages::DataEncipherment;
@@ -159,7 +159,7 @@ pub(super) fn check_possession(private_key: &str, public: &SubjectPublicKeyInfoO
     let keys = Vec::from_iter(keys.map(|block| Zeroizing::new(block.into_contents())));
     let pair = if let [der] = keys.as_slice() { KeyPair::try_from(der.as_slice()).ok() } else { None };
     let Some(pair) = pair else {
-        return bad("`private_key` is one private key in PEM, without a passphrase: RSA, ECDSA or Ed25519");
+        return bad("`private_key` must be one private key in PEM, without a passphrase: RSA, ECDSA or Ed25519");
     };
     let signature = pair.sign(MESSAGE).ok().and_then(|signature| BitString::from_bytes(&signature).ok());
     if !signature.is_some_and(|signature| is_signed_by(public, MESSAGE, &signature)) {
@@ -175,7 +175,7 @@ pub(super) struct LeafKey {
 }
 
 impl LeafKey {
-    /// Its PEM label and its DER: PKCS#8 if asked for, else the format of its algorithm.
+    /// The PEM label and the DER of the private key: PKCS#8 if asked for, else the format of its algorithm.
     pub(super) fn private(&self, as_pkcs8: bool) -> Result<(&'static str, Vec<u8>)> {
         let info = PrivateKeyInfoRef::from_der(&self.pkcs8).map_err(unencodable)?;
         let inner = info.private_key.as_bytes();

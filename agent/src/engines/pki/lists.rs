@@ -69,7 +69,8 @@ impl Revocation {
         Vec::from_iter([self.revoked_s.to_string()].into_iter().chain(expiry).chain(lists)).join(" ")
     }
 
-    /// This one, after an earlier one of the same serial number. No list loses it, and none forgets it sooner.
+    /// Merges this revocation with an earlier one of the same serial number, so that no list loses it or drops it
+    /// sooner.
     pub(super) fn after(self, earlier: Self) -> Self {
         let lists = match self.lists.is_empty() || earlier.lists.is_empty() {
             true => BTreeSet::new(),

@@ -105,7 +105,7 @@ pub(crate) async fn update_issuer(mounted: &Mounted<'_>, reference: &str, is_pat
         *link = if link == "self" { id.clone() } else { change.issuers.find(link)?.id.clone() };
     }
     if settings.manual_chain.first().is_some_and(|first| *first != id) {
-        return bad("`manual_chain` starts with the issuer itself: `self`");
+        return bad("`manual_chain` must start with the issuer itself: `self`");
     }
     if entry.record.revoked_s.is_some() && mounted.fields.get("usage").is_some() && settings.allows(ISSUING) {
         change.warnings.push(format!("{} is revoked, so it issues nothing whatever its `usage`", entry.describe()));
@@ -132,8 +132,8 @@ pub(crate) async fn revoke_issuer(mounted: &Mounted<'_>, reference: &str) -> Res
             warnings.append(&mut revocation::revoke_certificate(mounted, &issuers, &entry.certificate).await?.warnings);
         }
         _ => warnings.push(
-            "the issuer issues no more, but is on no revocation list: revoke it at the CA that signed it, or take a root out of \
-            the verifiers' trust stores"
+            "the issuer no longer issues certificates, but is on no revocation list: revoke it at the CA that signed \
+             it, or take a root out of the verifiers' trust stores"
                 .to_owned(),
         ),
     }

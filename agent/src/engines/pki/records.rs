@@ -39,7 +39,9 @@ pub(super) fn entry_name(mount: &Mount) -> Result<Name> {
 /// Checks the name of an issuer or a key, which a path must be able to hold.
 pub(super) fn check_reference(parameter: &str, name: &str) -> Result<()> {
     if name.len() > REFERENCE_BYTES || name.contains(|c: char| c == '/' || c.is_control()) {
-        return bad(format!("`{parameter}` has at most {REFERENCE_BYTES} bytes, and no `/` or control character"));
+        return bad(format!(
+            "`{parameter}` must have at most {REFERENCE_BYTES} bytes, and no `/` or control character"
+        ));
     }
     Ok(())
 }
@@ -161,11 +163,11 @@ impl IssuerSettings {
             "always_enforce_err" => Ok(Overrun::AlwaysRefuse),
             "truncate" => Ok(Overrun::Truncate),
             "permit" => Ok(Overrun::Permit),
-            _ => bad("`leaf_not_after_behavior` is err, always_enforce_err, truncate or permit"),
+            _ => bad("`leaf_not_after_behavior` must be err, always_enforce_err, truncate or permit"),
         }
     }
 
-    /// Its own URLs, which replace all of the mount's.
+    /// The issuer's own URLs, which replace all of the mount's.
     pub(super) fn urls(&self) -> Option<Urls> {
         let urls = Urls {
             issuing_certificates: self.issuing_certificates.clone(),

@@ -115,5 +115,5 @@ pub(super) fn ca_role(mounted: &Mounted<'_>) -> Result<Role> {
 /// The levels of CAs that a call allows below a new one; none for any number.
 pub(super) fn path_length(mounted: &Mounted<'_>) -> Result<Option<u8>> {
     let levels = mounted.fields.integer("max_path_length")?.filter(|levels| *levels >= 0);
-    levels.map(|levels| u8::try_from(levels).or_else(|_| bad("`max_path_length` is at most 255"))).transpose()
+    levels.map(|levels| u8::try_from(levels).or_else(|_| bad("`max_path_length` must be at most 255"))).transpose()
 }

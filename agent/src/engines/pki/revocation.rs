@@ -30,7 +30,7 @@ pub(super) fn parse_serial(text: &str) -> Result<Serial> {
 }
 
 impl Issuers {
-    /// Those that have a key, best suited to sign a list first.
+    /// The issuers that have a key, with the one best suited to sign a revocation list first.
     fn with_keys(&self) -> Vec<&Entry> {
         let mut all = Vec::from_iter(self.all().filter(|entry| entry.key.is_some()));
         all.sort_by_key(|entry| {
@@ -41,7 +41,7 @@ impl Issuers {
         all
     }
 
-    /// Those of them that may have issued a certificate.
+    /// The issuers with a key that may have issued `certificate`.
     pub(super) fn of_certificate(&self, certificate: &Document) -> Vec<&Entry> {
         let mut all = self.with_keys();
         let found = issuers_of(&certificate.parsed, all.iter().map(|entry| &entry.certificate.parsed));

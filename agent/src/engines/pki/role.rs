@@ -67,7 +67,7 @@ pub(crate) struct Role {
     country: Vec<String>,
     pub(super) issuer_ref: String,
     pub(super) no_store: bool,
-    /// These two have no effect, and are kept for clients that compare them with what they wrote.
+    /// This field and the next have no effect. They are kept for clients that compare them with what they wrote.
     basic_constraints_valid_for_non_ca: bool,
     serial_number_source: String,
 }
@@ -129,7 +129,7 @@ impl Settings for Role {
         if self.cn_validations != ["disabled"]
             && !self.cn_validations.iter().all(|kind| kind == "email" || kind == "hostname")
         {
-            return bad("`cn_validations` is disabled, or lists email and hostname");
+            return bad("`cn_validations` must be disabled, or a list of email and hostname");
         }
         self.scheme()?;
         self.usages()?;
@@ -249,7 +249,8 @@ impl Role {
         self.subject_like(common_name, None)
     }
 
-    /// The same, but in UTF8String if a CA's earlier name or its request has only that, as all names of release 0.4.0 do.
+    /// Like [`Self::subject`], but in UTF8String if a CA's earlier name or its request has only that, as all names of
+    /// release 0.4.0 do.
     pub(super) fn subject_like(&self, common_name: &str, model: Option<&Name>) -> Result<Name> {
         let is_utf8 = model.is_some_and(is_in_utf8);
         // Values are written as DER in hexadecimal, so that none adds an attribute.

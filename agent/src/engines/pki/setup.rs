@@ -46,9 +46,9 @@ pub(super) const NEXT: &str = "next";
 /// What a new certificate for the default issuer's key is meant as.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Intent {
-    /// It becomes the default.
+    /// The new issuer becomes the default.
     Renewal,
-    /// It stands beside the default.
+    /// The new issuer is added, and the default stays.
     Addition,
 }
 
@@ -89,13 +89,13 @@ async fn provide_key(mounted: &Mounted<'_>, issuers: &Issuers, kind: &str, rule:
         Some("ec") => Some(KeySuite::EcdsaP256),
         Some("ed25519") => Some(KeySuite::Ed25519),
         Some("rsa") => Some(KeySuite::Rsa),
-        Some(_) => return bad("a CA's `key_type` is ec, ed25519 or rsa"),
+        Some(_) => return bad("a CA's `key_type` must be ec, ed25519 or rsa"),
     };
     let existing = match (kind, mounted.text("key_ref")?) {
         ("existing", reference) => Some(existing_key(mounted, issuers, reference.unwrap_or(DEFAULT)).await?),
         ("internal", None | Some(DEFAULT)) => None,
         ("internal", Some(_)) => return bad("generate/internal makes a new key: for `key_ref`, use generate/existing"),
-        _ => return bad("the key is internal or existing"),
+        _ => return bad("the type in the path must be internal or existing"),
     };
     let name = existing.as_ref().map(Key::name);
     check_key_name(issuers, name, given_key_name(mounted)?)?;

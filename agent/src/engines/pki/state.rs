@@ -10,18 +10,18 @@ use tokio::sync::Semaphore;
 
 use super::issuers::Issuers;
 use crate::backend::{Backend, Cache, StoreCertificate};
+use crate::engines::backoff::Backoff;
 use crate::engines::catalog::Labels;
 use crate::engines::error::Result;
-use crate::engines::setback::Setback;
 
-/// How many stored certificates are looked up at once. Callers need no token.
+/// How many stored certificates are looked up at once. It is limited because callers need no token.
 const LOOKUPS: usize = 4;
 
-/// A list, and what it was made from.
+/// A signed certificate revocation list (CRL), and the revocations that it was built from.
 pub(super) struct Signed {
-    /// Those of the whole mount.
+    /// The revocations of the whole mount, for all of its issuers.
     pub(super) revocations: Arc<Labels>,
-    /// When reading them began, in milliseconds.
+    /// When the read of `revocations` began, in milliseconds since 1970.
     pub(super) read_ms: u64,
     pub(super) number: u64,
     pub(super) lifetime_s: u64,
@@ -30,16 +30,16 @@ pub(super) struct Signed {
     pub(super) der: Vec<u8>,
 }
 
-/// The last list of an issuer, and the last failure to make one.
+/// An issuer's latest CRL, and the last failure to sign one.
 #[derive(Default)]
 pub(super) struct Slot {
     pub(super) signed: Option<Signed>,
-    pub(super) failure: Setback,
+    pub(super) failure: Backoff,
     /// The last failure to read the revocations.
-    pub(super) outage: Setback,
+    pub(super) outage: Backoff,
 }
 
-/// A lock for each key, with what it guards.
+/// A map whose values each have an asynchronous lock of their own.
 pub(super) struct Locks<K, V>(Mutex<HashMap<K, Arc<tokio::sync::Mutex<V>>>>);
 
 impl<K: Hash + Eq, V: Default> Locks<K, V> {
@@ -50,13 +50,13 @@ impl<K: Hash + Eq, V: Default> Locks<K, V> {
 }
 
 pub(crate) struct PkiState {
-    /// By mount. Failures are kept too, since callers need no token.
+    /// The issuers of each mount. Failures are cached too, because callers need no token.
     pub(super) issuers: Cache<Name, Result<Arc<Issuers>>>,
-    /// By mount. Terraform, for one, makes several changes at once.
+    /// Serialises the changes to each mount. Clients such as Terraform make several at once.
     pub(super) changes: Locks<Name, ()>,
-    /// By mount, with the time in milliseconds at which reading them began.
+    /// The revocations of each mount, with the time in milliseconds at which their read began.
     pub(super) revocations: Cache<Name, (u64, Arc<Labels>)>,
-    /// By mount and issuer. One call at a time signs a list, since callers need no token.
+    /// The CRL of each mount and issuer. Only one call at a time signs it, because callers need no token.
     pub(super) lists: Locks<(Name, String), Slot>,
     pub(super) stores: Arc<Batcher<StoreCertificate>>,
     pub(super) lookups: Semaphore,

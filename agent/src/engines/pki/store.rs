@@ -59,7 +59,7 @@ pub(super) async fn find(engines: &Engines, mount: &Mount, serial: &[u8]) -> Res
     Ok(parsed.filter(|certificate| certificate.serial() == serial))
 }
 
-/// The same for anybody.
+/// The stored certificate with a serial number, for callers without a token.
 pub(crate) async fn published(engines: &Engines, mount: &Mount, serial: &str) -> Result<Document> {
     let serial = parse_serial(serial)?;
     let _turn = engines.pki.lookups.acquire().await;

@@ -172,7 +172,8 @@ fn text(settings: &impl Serialize) -> String {
 impl Administration<'_> {
     pub(super) async fn auth_mount(&self, path: &[&str]) -> Result<Reply> {
         let name = |path: &[&str]| {
-            Name::new(&path.join("/")).or_else(|_| bad("the path of an auth mount has up to 64 of a-z A-Z 0-9 . _ - /"))
+            Name::new(&path.join("/"))
+                .or_else(|_| bad("the path of an auth mount must have at most 64 characters from a-z A-Z 0-9 . _ - /"))
         };
         match (self.call.verb, path) {
             (Verb::Read, []) => self.list_mounts().await,

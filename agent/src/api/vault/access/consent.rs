@@ -24,10 +24,10 @@ impl Administration<'_> {
     pub(super) async fn consent(&self, bearer: &Bearer) -> Result<Reply> {
         match (self.call.verb, self.call.fields.flag("by_policy")?) {
             (Verb::Read, _) => shown(self.records.administration().await?.is_some(), &self.gaining().await?),
-            (Verb::Write, None) => Err(Error::bad("missing by_policy: it is true or false")),
-            (Verb::Write, Some(true)) if bearer.session.is_some() => {
-                Err(denied("only the owner's token from its file opts in, since a child ends while its consent stays"))
-            }
+            (Verb::Write, None) => Err(Error::bad("missing by_policy: give true or false")),
+            (Verb::Write, Some(true)) if bearer.session.is_some() => Err(denied(
+                "only the owner's token from its file can opt in, because the consent would outlast a child token",
+            )),
             (Verb::Write, Some(true)) => self.opt_in().await,
             (Verb::Write, Some(false)) => {
                 self.require_version_5("administration by policy").await?;

@@ -80,7 +80,7 @@ pub(super) fn described_listing(described: Map<String, Value>) -> Result<Reply> 
 
 /// A group that has only its id, and the name that Vault gives one without any.
 pub(super) fn new_group() -> Result<ExternalGroup> {
-    let id = Name::new(&random_uuid()).or_else(|_| bad("no id can be drawn"))?;
+    let id = Name::new(&random_uuid()).or_else(|_| bad("cannot generate an id"))?;
     let settings = GroupSettings { name: format!("group_{:.8}", id.as_str()), ..GroupSettings::default() };
     let folded_name = settings.name.clone();
     Ok(ExternalGroup { id, folded_name, policies: [].into(), alias: None, settings: json!(settings).to_string() })

@@ -152,7 +152,7 @@ pub(super) fn enforced(change: &AccessChange) -> Result<()> {
 /// The name of a policy. Vault ignores its case.
 fn policy_name(text: &str) -> Result<Name> {
     stored_name(text).ok_or_else(|| {
-        let rule = "use 1 to 64 bytes, where each but a-z 0-9 . _ - / counts three, and no control characters";
+        let rule = "use 1 to 64 bytes without control characters; a byte outside a-z 0-9 . _ - / counts as three";
         Error::bad(format!("{:?} cannot name a policy: {rule}", excerpt(text)))
     })
 }
@@ -162,7 +162,8 @@ fn role_name(text: &str) -> Result<Name> {
     let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
     let is_plain = text.starts_with(is_word) && text.chars().all(|c| is_word(c) || matches!(c, '.' | '-'));
     stored_name(text).filter(|_| is_plain).ok_or_else(|| {
-        let rule = "use up to 64 of a-z 0-9 . _ - and start with a letter, a digit or `_`, which then counts three";
+        let rule = "use up to 64 characters from a-z 0-9 . _ - and start with a letter, a digit or `_`; \
+                    a leading `_` counts as three";
         Error::bad(format!("{:?} cannot name a role: {rule}", excerpt(text)))
     })
 }

@@ -44,7 +44,7 @@ impl Administration<'_> {
             Verb::Read => data(json!({field: value})),
             Verb::Write if given.is_empty() => bad(format!("missing {field}")),
             Verb::Write if field.ends_with("_cidrs") && given.values().all(is_empty) => {
-                bad(format!("missing {field}: DELETE removes the bound"))
+                bad(format!("missing {field}: to remove the restriction, use DELETE"))
             }
             Verb::Write => at_role(Verb::Write, self.call.fields.clone()).await,
             Verb::Delete => {

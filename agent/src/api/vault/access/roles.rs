@@ -47,7 +47,7 @@ trait RoleSettings: Settings {
     /// Names the settings that will not do what they seem to.
     fn warnings(&self, mount: &MountSettings) -> Vec<String>;
 
-    /// The same with those about the lifetimes of its tokens.
+    /// The warnings about the settings, including those about the lifetimes of the role's tokens.
     fn all_warnings(&self, mount: &MountSettings, is_at_version_5: bool) -> Vec<String> {
         let lifetime = Lifetime::of_role(self.token(), mount);
         [lifetime.warnings_of_role(lifetime.end(is_at_version_5)), self.warnings(mount)].concat()
@@ -65,7 +65,7 @@ fn invalid(message: impl Into<String>) -> EngineResult<()> {
 
 pub(super) fn check_networks(networks: &[String]) -> EngineResult<()> {
     match networks.iter().find(|text| network(text).is_none()) {
-        Some(text) => invalid(format!("{:?} is no address or CIDR block", excerpt(text))),
+        Some(text) => invalid(format!("{:?} is not an IP address or CIDR block", excerpt(text))),
         None => Ok(()),
     }
 }
@@ -75,7 +75,11 @@ fn choose(name: &str, setting: &mut String, words: &[&str]) -> EngineResult<()> 
     if setting.is_empty() {
         setting.push_str(words.first().unwrap_or(&""));
     }
-    if words.contains(&setting.as_str()) { Ok(()) } else { invalid(format!("`{name}` is one of {}", words.join(", "))) }
+    if words.contains(&setting.as_str()) {
+        Ok(())
+    } else {
+        invalid(format!("`{name}` must be one of {}", words.join(", ")))
+    }
 }
 
 fn validate_token(token: &mut TokenSettings) -> EngineResult<()> {
@@ -142,10 +146,12 @@ impl Settings for jwt::RoleSettings {
             _ if !self.is_oidc() && !is_bound => {
                 invalid("must have at least one bound constraint when creating/updating a role")
             }
-            _ if !self.bound_claims.values().flat_map(jwt::items).all(is_plain) => {
-                invalid("a bound claim is a string, a number or a boolean, or a list of those; a glob is a string")
+            _ if !self.bound_claims.values().flat_map(jwt::items).all(is_plain) => invalid(
+                "a bound claim must be a string, a number, a boolean or a list of those; a glob must be a string",
+            ),
+            _ if self.clock_skew_leeway.unsigned_abs() > LONGEST_S => {
+                invalid("`clock_skew_leeway` must be at most 32 days")
             }
-            _ if self.clock_skew_leeway.unsigned_abs() > LONGEST_S => invalid("`clock_skew_leeway` is at most 32 days"),
             _ if keys.contains("role") => invalid("metadata key \"role\" is reserved"),
             _ if keys.len() < self.claim_mappings.len() => invalid("multiple claims are mapped to one metadata key"),
             _ => validate_token(&mut self.token),
@@ -265,7 +271,7 @@ fn bound_claim_problem(values: &[Value], claims_type: &str) -> Option<&'static s
     if values.is_empty() {
         Some("has no value, so no token meets it")
     } else if values.iter().any(|value| value.is_number() && !value.is_i64()) {
-        Some("has a number that is no integer, which matches nothing")
+        Some("has a number that is not an integer, which matches nothing")
     } else if claims_type != "glob" && values.iter().filter_map(Value::as_str).any(|text| text.contains('*')) {
         Some("has a `*`, which matches only itself: give `bound_claims_type=glob` in each write of the role")
     } else {

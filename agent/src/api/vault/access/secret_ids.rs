@@ -85,7 +85,7 @@ impl Administration<'_> {
                 chosen if CHOSEN_BYTES.contains(&chosen.len()) => self.add_secret_id(parent, role, chosen).await,
                 _ => {
                     let (least, most) = CHOSEN_BYTES.into_inner();
-                    bad(format!("a chosen secret id is random, and has {least} to {most} bytes"))
+                    bad(format!("a custom secret id must be random, and have {least} to {most} bytes"))
                 }
             },
             (Verb::List, ["secret-id"]) => {

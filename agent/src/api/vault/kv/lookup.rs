@@ -15,7 +15,7 @@ use crate::backend::{Age, Backend, Failure};
 pub(crate) struct Location {
     /// What the stored paths of its mount start with.
     pub(super) prefix: String,
-    /// Its path in the mount.
+    /// The secret's path within the mount.
     pub(super) name: String,
     pub(super) position: Position,
     /// The stored prefixes of the mounts that are recorded inside its own.

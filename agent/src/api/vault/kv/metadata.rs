@@ -26,7 +26,7 @@ fn changed(mut rules: SecretRules, fields: &Fields) -> Result<SecretRules> {
     if let Some(number) = fields.integer("max_versions")? {
         let kept = u32::try_from(number).ok().filter(|kept| *kept as usize <= limits::SECRET_VERSIONS);
         let too_many =
-            || Error::bad(format!("`max_versions` is at most {}, which is the default", limits::SECRET_VERSIONS));
+            || Error::bad(format!("`max_versions` must be at most {}, which is the default", limits::SECRET_VERSIONS));
         rules.max_versions = Some(kept.ok_or_else(too_many)?).filter(|kept| *kept > 0);
     }
     rules.requires_check_and_set = fields.flag("cas_required")?.unwrap_or(rules.requires_check_and_set);
@@ -104,7 +104,7 @@ pub(super) async fn change(call: &Call<'_>, path: &SecretPath, details: SecretDe
 
 async fn too_large(call: &Call<'_>, refusal: &symbolon_client::Error) -> Error {
     let is_older = call.backend.client().state_version().await.is_ok_and(|version| version < STATE_VERSION_5);
-    let hint = if is_older { "; more takes `symbolon cluster upgrade --to 5`" } else { "" };
+    let hint = if is_older { "; a higher limit needs `symbolon cluster upgrade --to 5`" } else { "" };
     Error::bad(format!("`{LABELS}` is too large: {}{hint}", refusal.message()))
 }
 

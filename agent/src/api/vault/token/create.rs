@@ -54,7 +54,7 @@ impl Asked {
             ("" | "service", Some(false)) => TokenKind::Fixed,
             ("" | "service", _) if lifetime.is_periodic() => TokenKind::Periodic,
             ("" | "service", _) => TokenKind::Renewable,
-            _ => return bad("invalid 'token_type' value: `type` is service or batch"),
+            _ => return bad("invalid 'token_type' value: `type` must be service or batch"),
         };
         Ok(Self { kind, lifetime })
     }
