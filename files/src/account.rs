@@ -49,7 +49,7 @@ pub fn in_private_directory<T>(directory: &Path, user: Option<&str>, work: impl 
 /// controls are not followed with root's rights.
 ///
 /// # Errors
-/// Those of `work`, or when the directory is missing or the user cannot be changed.
+/// Any error of `work`. Also fails if the directory is missing or the user cannot be changed.
 pub fn as_owner<T>(directory: &Path, work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     let owner = directory.metadata().map_err(|error| format!("{}: {error}", directory.display()))?;
     let user = geteuid();

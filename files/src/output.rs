@@ -136,7 +136,7 @@ impl Output {
         let is_stream = matches!(self.target, Target::Stream(_));
         if is_secret && self.planted >= if is_stream { Planted::Entry } else { Planted::Link } {
             return Err(io::Error::other(
-                "it is another user's pipe or link in a shared directory, so it gets no secret",
+                "it is another user's pipe or link in a shared directory, so no secret is written to it",
             ));
         }
         let (file, rename) = match &self.target {

@@ -26,11 +26,11 @@ const SEVERAL: &str = "it must have exactly one key";
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Error {
-    /// It is in no known form.
+    /// The input is in no known form.
     Unknown,
-    /// It is a private key.
+    /// The input is a private key.
     Private,
-    /// It is something else, as described.
+    /// The input is another kind of key, as described.
     NotEd25519(String),
     /// The form, and what is wrong with it.
     Malformed(&'static str, &'static str),

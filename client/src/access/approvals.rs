@@ -17,30 +17,30 @@ use crate::transport::barrier::Enforcement;
 use crate::transport::client::Client;
 use crate::trust::{Trust, bad};
 
-/// A change that waits for approvals, or did. Request and digest belong together, and its client signed it; a majority of the
-/// voters has confirmed the rest.
+/// A change that waits or waited for approvals. The client has verified the digest and the requester's signature, and a
+/// majority of the voters has confirmed the rest.
 #[derive(Debug, Clone)]
 pub struct Proposal<A = Action> {
     /// What an approver signs: the digest of the request.
     pub digest: Digest,
-    /// The request: exactly this will happen.
+    /// The request that is carried out, exactly as given, once it is approved.
     pub body: RequestBody<A>,
-    /// Who spoke, and how long it waits.
+    /// The proposal's state, votes and expiry.
     pub view: ProposalView,
 }
 
-/// What came of an approval, of a word against a proposal, or of its withdrawal.
+/// The result of approving, rejecting or withdrawing a proposal.
 #[derive(Debug, Clone)]
 pub enum Said {
-    /// It still waits.
+    /// The proposal still waits for approvals.
     Waits,
-    /// It will not be.
+    /// The proposal was rejected or withdrawn, and will not be carried out.
     Dropped,
-    /// It was the last approval that it took: the change is made, or has begun.
+    /// This was the last approval needed: the change is made, or has begun.
     Done {
-        /// What came of the change.
+        /// The outcome of the change.
         outcome: Outcome,
-        /// How far what it takes away is gone; none where it has only begun.
+        /// How far any withdrawal of access is enforced; `None` if the change has only begun.
         enforcement: Option<Enforcement>,
     },
 }
@@ -48,11 +48,12 @@ pub enum Said {
 impl Proposal<Command> {
     fn new(trust: &Trust, view: ProposalView) -> Result<Self, Refusal> {
         let request = view.request.verify_command(&trust.cluster());
-        let request = request.map_err(|refusal| bad(format!("shows a proposal that nobody signed: {refusal}")))?;
+        let request =
+            request.map_err(|refusal| bad(format!("returned a proposal with an invalid signature: {refusal}")))?;
         Ok(Self { digest: request.digest(), body: request.body().clone(), view })
     }
 
-    /// The same proposal, if it asks for an [`Action`].
+    /// Converts to a proposal of an [`Action`], if it asks for one.
     fn narrow(self) -> Option<Proposal> {
         let body = self.body.narrow().filter(|_| matches!(self.body.action, Command::Action(_)))?;
         Some(Proposal { digest: self.digest, body, view: self.view })
@@ -86,18 +87,18 @@ fn only<T>(mut found: Vec<T>, digest: &str) -> Result<T, Error> {
 
 /// # Approvals
 impl Client {
-    /// Those of [`Client::all_proposals`] that ask for an [`Action`].
+    /// Lists the proposals of [`Client::all_proposals`] that ask for an [`Action`].
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn proposals(&self) -> Result<Vec<Proposal>, Error> {
         Ok(self.all_proposals().await?.into_iter().filter_map(Proposal::narrow).collect())
     }
 
-    /// What waits for approvals or did, as far as it concerns this client; auditors see all of it. The oldest first.
+    /// Lists the open and closed proposals that concern this client, oldest first. Auditors see all of them.
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn all_proposals(&self) -> Result<Vec<Proposal<Command>>, Error> {
         let mut prepared = self.prepare(Action::ListProposals)?;
         prepared.call.all_commands = true;
@@ -106,11 +107,12 @@ impl Client {
         Ok(proposals.collect::<Result<_, _>>()?)
     }
 
-    /// One of them, by its digest or by how that begins. A short beginning proves nothing: whoever asks can make two proposals
-    /// that share it.
+    /// Finds a proposal by its digest, or by a prefix of it. A short prefix proves nothing: a requester can make two
+    /// proposals that share it.
     ///
     /// # Errors
-    /// `not_found`, `invalid_argument` when several begin like this, and what the table has for reads.
+    /// `not_found`, `invalid_argument` when several begin like this, and the [general errors](Client#the-error-table)
+    /// of a read.
     pub async fn proposal(&self, digest: &str) -> Result<Proposal, Error> {
         only(Vec::from_iter(self.any_proposal(digest).await?.narrow()), digest)
     }
@@ -125,22 +127,22 @@ impl Client {
         self.with_uploaded_edits(only(found, digest)?).await
     }
 
-    /// Why a proposal was made, if its requester has said so.
+    /// The justification of a proposal, if its requester gave one.
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn justification_of(&self, proposal: &Digest) -> Result<Option<String>, Error> {
         Ok(self.details_of(proposal).await?.justification)
     }
 
-    /// Gives this handle's justification to a proposal that an earlier call has made, unless that has one. The proposal waits
-    /// either way, so a text that was not applied is only reported.
+    /// Adds this handle's justification to a proposal from an earlier call, unless it has one. The proposal waits
+    /// either way, so a failure is only reported.
     #[doc(hidden)]
     pub async fn justify_earlier(&self, proposal: Digest) {
         let Some(text) = self.justification() else { return };
         if let Err(error) = Box::pin(self.justify_once(proposal, text)).await {
             let message =
-                format!("proposal {proposal} was made earlier, and has not taken this justification: {error}");
+                format!("proposal {proposal} already exists, and this justification was not added to it: {error}");
             self.report(&Refusal::new(error.code(), message).with(UNJUSTIFIED, Detail::Text(proposal.to_string())));
         }
     }
@@ -155,7 +157,7 @@ impl Client {
         }
     }
 
-    /// One of [`Client::proposal_details`].
+    /// The [details](Client::proposal_details) of one proposal.
     #[doc(hidden)]
     pub async fn details_of(&self, proposal: &Digest) -> Result<ProposalDetails, Error> {
         Ok(self.proposal_details().await?.remove(proposal).unwrap_or_default())
@@ -170,7 +172,8 @@ impl Client {
         self.query_majority("details of proposals", self.prepare(ApprovalCommand::ListDetails)?).await
     }
 
-    /// The name of the key that a proposal is about, by the key's own certificate; none where it is about no key that exists.
+    /// The name of the key that a proposal is about, according to the key's certificate; `None` if it is about no
+    /// existing key.
     ///
     /// # Errors
     /// `bad_certificate` when the node that told the name meant another key, and those of [`Client::show_key`].
@@ -179,20 +182,21 @@ impl Client {
         if Trust::certified_id(&self.show_key(name).await?)? == id {
             return Ok(Some(name.clone()));
         }
-        Err(Error::from(bad(format!("says that the proposal is about key `{name}`, and it is about another one"))))
+        Err(Error::from(bad(format!("claims that the proposal is about key `{name}`, but it is about another key"))))
     }
 
-    /// Approves a proposal: signs its digest. The last approval is answered once the change is made and, where it takes a right away,
-    /// that is gone; of a new key version or a change of shares once it has begun.
+    /// Approves a proposal by signing its digest. The last approval returns once the change is made and any withdrawal
+    /// is enforced. For a new key version or a redistribution, it returns once that has begun.
     ///
     /// # Errors
-    /// `permission_denied` for who is in no group that is asked, `already_exists` for who approved it before, `wrong_state` when it
-    /// is too late; what the change itself may be refused with; and what the table has for ordered requests.
+    /// `permission_denied` if this client is in no approving group, `already_exists` if it has approved before,
+    /// `wrong_state` when it is too late; what the change itself may be refused with; and the
+    /// [general errors](Client#the-error-table) of a change.
     pub async fn approve(&self, proposal: &Proposal<impl AsCommand>) -> Result<(RequestId, Said), Error> {
         self.speak(proposal, Action::Approve { proposal: proposal.digest }).await
     }
 
-    /// Speaks against a proposal. It is dropped once as many did as would have to approve it.
+    /// Rejects a proposal. It is dropped once it has as many rejections as it needs approvals.
     ///
     /// # Errors
     /// As [`Client::approve`].
@@ -200,10 +204,11 @@ impl Client {
         self.speak(proposal, Action::Reject { proposal: proposal.digest }).await
     }
 
-    /// Takes back what this client asked for.
+    /// Withdraws a proposal that this client made.
     ///
     /// # Errors
-    /// `permission_denied` when another client asked, `wrong_state` when it is too late, and what the table has for ordered requests.
+    /// `permission_denied` when another client asked, `wrong_state` when it is too late, and the
+    /// [general errors](Client#the-error-table) of a change.
     pub async fn withdraw(&self, proposal: &Proposal<impl AsCommand>) -> Result<(RequestId, Said), Error> {
         self.speak(proposal, Action::Withdraw { proposal: proposal.digest }).await
     }
@@ -229,9 +234,12 @@ impl Client {
             return Ok(waiting.digest);
         }
         let prepared = self.prepare_as(payload_type, command, Some(key), version, messages)?;
-        match self.order(prepared, Some(key), None).await {
+        match self.commit(prepared, Some(key), None).await {
             Err(error) => error.proposal().ok_or(error),
-            Ok(_) => Err(Error::new(ErrorCode::Internal, "a use of a key was allowed that nobody approved")),
+            Ok(_) => Err(Error::new(
+                ErrorCode::Internal,
+                "the node accepted a use of a key without the approvals that were requested",
+            )),
         }
     }
 
@@ -247,11 +255,11 @@ impl Client {
             Command::Service(ServiceCommand::Promote(name)) => Some(self.peek_key(name).await?.view.id),
             _ => proposal.key(),
         };
-        let ordered = self.order(prepared, key, None).await?;
-        let said = match ordered.outcome {
+        let committed = self.commit(prepared, key, None).await?;
+        let said = match committed.outcome {
             Outcome::Waiting { .. } => Said::Waits,
             Outcome::Dropped { .. } => Said::Dropped,
-            outcome => Said::Done { outcome, enforcement: ordered.enforcement },
+            outcome => Said::Done { outcome, enforcement: committed.enforcement },
         };
         if let Some(name) = &proposal.view.key {
             self.key_cache().remove(name);

@@ -28,35 +28,37 @@ const IDENTIFIED_AT_ONCE: usize = 64;
 pub struct ClientPage {
     /// The clients, by name.
     pub clients: Vec<ClientRecord>,
-    /// The name to go on after.
+    /// The name to pass as `after` for the next page, if there is one.
     pub next: Option<String>,
-    /// Index of the state that they were read from.
+    /// The log index of the state that the page was read from.
     pub index: u64,
 }
 
 /// # Clients and credentials
 impl Client {
-    /// Registers a client under a name, or adds a grant to it. Returns the request.
+    /// Registers a client under a name, or adds a grant to it. Returns the request id.
     ///
     /// # Errors
-    /// `already_exists` when the name or the key is somebody else's, and what the table has for ordered requests.
+    /// `already_exists` when the name or the key is somebody else's, and the [general errors](Client#the-error-table)
+    /// of a change.
     pub async fn add_client(&self, name: &Name, key: PublicKey, grant: Grant) -> Result<RequestId, Error> {
-        self.order_client(Action::AddClient { name: name.clone(), key, grant }).await.map(|(request, _)| request)
+        self.commit_client(Action::AddClient { name: name.clone(), key, grant }).await.map(|(request, _)| request)
     }
 
-    /// Removes a client. Returns the request, and how far the client's rights are gone.
+    /// Removes a client. Returns the request id, and how far the removal is enforced.
     ///
     /// # Errors
-    /// `not_found`, `last_administrator`, and what the table has for ordered requests.
+    /// `not_found`, `last_administrator`, and the [general errors](Client#the-error-table) of a change.
     pub async fn remove_client(&self, name: &Name) -> Result<(RequestId, Option<Enforcement>), Error> {
-        self.order_client(Action::RemoveClient { name: name.clone() }).await
+        self.commit_client(Action::RemoveClient { name: name.clone() }).await
     }
 
     /// Suspends a client at once, without approvals. Its sessions and proposals end. Needs an administrator, and the setting
     /// `client-suspension`.
     ///
     /// # Errors
-    /// `already_exists` if it is suspended, `wrong_state` without the setting, and what the table has for ordered requests.
+    /// `already_exists` if it is suspended, `wrong_state` without the setting, and the
+    /// [general errors](Client#the-error-table) of a change.
     pub async fn suspend_client(&self, name: &Name) -> Result<AccessChange, Error> {
         self.change_access(name, ClientCommand::Suspend(name.clone())).await
     }
@@ -64,17 +66,17 @@ impl Client {
     /// Ends the suspension of some clients. It needs the rights and approvals of [`Client::add_client`].
     ///
     /// # Errors
-    /// `wrong_state` if none of them is suspended, and what the table has for ordered requests.
+    /// `wrong_state` if none of them is suspended, and the [general errors](Client#the-error-table) of a change.
     pub async fn resume_clients(&self, names: BTreeSet<Name>) -> Result<RequestId, Error> {
         let prepared = self.prepare(ClientCommand::Resume(names))?;
         let request_id = prepared.id;
-        self.order(prepared, None, None).await.map(|_| request_id)
+        self.commit(prepared, None, None).await.map(|_| request_id)
     }
 
     /// The suspended clients, by name. There are none below state version 5.
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn suspended_clients(&self) -> Result<Vec<Suspension>, Error> {
         if self.state_version_at_least_2().await? < STATE_VERSION_5 {
             return Ok(Vec::new());
@@ -82,10 +84,11 @@ impl Client {
         self.query_majority("list of suspended clients", self.prepare(ClientCommand::ListSuspended)?).await
     }
 
-    /// The identities of the clients that were removed at state version 5 or later. One may be registered again.
+    /// The identities of the clients that were removed at state version 5 or later. Such an identity may have been
+    /// registered again.
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn removed_clients(&self) -> Result<Vec<RemovedClient>, Error> {
         let mut all: Vec<RemovedClient> = Vec::new();
         if self.state_version_at_least_2().await? < STATE_VERSION_5 {
@@ -96,7 +99,7 @@ impl Client {
             let request = self.prepare(ClientCommand::ListRemoved(after))?;
             let page: Vec<RemovedClient> = self.query_majority("list of removed clients", request).await?;
             if page.first().is_some_and(|first| Some(first.key.as_bytes()) <= after.as_ref().map(PublicKey::as_bytes)) {
-                return Err(bad("shows a list of removed clients that does not advance").into());
+                return Err(bad("returned a page of removed clients that does not advance the list").into());
             }
             let is_last = page.len() < PAGE_ITEMS as usize;
             all.extend(page);
@@ -106,7 +109,7 @@ impl Client {
         }
     }
 
-    /// The registered clients that have or had some identities. Below state version 5 it finds none.
+    /// Finds the registered clients that have or had these identities. Finds none below state version 5.
     #[doc(hidden)]
     pub async fn identify_clients(&self, keys: &[PublicKey]) -> Result<BTreeMap<PublicKey, Name>, Error> {
         let mut names = BTreeMap::new();
@@ -123,7 +126,7 @@ impl Client {
     /// A page of clients.
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn list_clients(&self, after: &str, limit: u32) -> Result<ClientPage, Error> {
         let action = Action::ListClients { after: after.to_owned(), limit };
         let prepared = self.prepare(action)?;
@@ -151,7 +154,8 @@ impl Client {
     /// state version 3. For an administrator or operator, another administrator calls this and then [`Client::move_seats`].
     ///
     /// # Errors
-    /// `already_exists` for an identity that was used before, and what the table has for ordered requests.
+    /// `already_exists` for an identity that was used before, and the [general errors](Client#the-error-table) of a
+    /// change.
     pub async fn set_identity(&self, name: &Name, key: PublicKey, overlap: Duration) -> Result<AccessChange, Error> {
         let overlap_ms = millis(overlap);
         self.change_access(name, ClientCommand::SetIdentity { name: name.clone(), key, overlap_ms }).await
@@ -161,17 +165,18 @@ impl Client {
     /// state version 3.
     ///
     /// # Errors
-    /// `no_quorum`, and what the table has for reads.
+    /// `no_quorum`, and the [general errors](Client#the-error-table) of a read.
     pub async fn overlaps_end_within(&self, name: &Name, time: Duration) -> Result<bool, Error> {
         let request = self.prepare(ClientCommand::ShowOverlap(name.clone()))?;
         let is_within = |left_ms| Duration::from_millis(left_ms) <= time;
         self.without_fallback().query_majority_on("overlap", request, is_within).await.map(is_within)
     }
 
-    /// Takes all of these roles from a client, or none. Needs state version 3.
+    /// Removes all of these roles from a client, atomically. Needs state version 3.
     ///
     /// # Errors
-    /// `not_found` if it lacks one, `unsupported` for `admin` and `operator`, and what the table has for ordered requests.
+    /// `not_found` if it lacks one, `unsupported` for `admin` and `operator`, and the
+    /// [general errors](Client#the-error-table) of a change.
     pub async fn remove_grants(
         &self,
         name: &Name,
@@ -181,10 +186,10 @@ impl Client {
         self.change_access(name, ClientCommand::RemoveGrants { name: name.clone(), grants, data_grants }).await
     }
 
-    /// Gives a client a second credential.
+    /// Registers a second-factor credential for a client.
     ///
     /// # Errors
-    /// `already_exists`, `not_found`, and what the table has for ordered requests.
+    /// `already_exists`, `not_found`, and the [general errors](Client#the-error-table) of a change.
     pub async fn add_credential(
         &self,
         client: &Name,
@@ -192,27 +197,27 @@ impl Client {
         kind: CredentialKind,
     ) -> Result<RequestId, Error> {
         let action = Action::AddCredential { client: client.clone(), key, kind };
-        self.order_client(action).await.map(|(request, _)| request)
+        self.commit_client(action).await.map(|(request, _)| request)
     }
 
-    /// Takes a second credential from a client. Returns the request, and how far the right to sign with it is gone.
+    /// Removes a second-factor credential from a client. Returns the request id, and how far the removal is enforced.
     ///
     /// # Errors
-    /// `not_found`, `last_administrator`, and what the table has for ordered requests.
+    /// `not_found`, `last_administrator`, and the [general errors](Client#the-error-table) of a change.
     pub async fn remove_credential(
         &self,
         client: &Name,
         key: PublicKey,
     ) -> Result<(RequestId, Option<Enforcement>), Error> {
-        self.order_client(Action::RemoveCredential { client: client.clone(), key }).await
+        self.commit_client(Action::RemoveCredential { client: client.clone(), key }).await
     }
 
-    async fn order_client(&self, action: Action) -> Result<(RequestId, Option<Enforcement>), Error> {
+    async fn commit_client(&self, action: Action) -> Result<(RequestId, Option<Enforcement>), Error> {
         if self.context().contains_key(symbolon_protocol::membership::SEAT_ONLY) {
             return Err(Error::new(ErrorCode::InvalidArgument, "the attribute `symbolon.seat-only` is reserved"));
         }
         let prepared = self.prepare(action)?;
         let id = prepared.id;
-        self.order(prepared, None, None).await.map(|ordered| (id, ordered.enforcement))
+        self.commit(prepared, None, None).await.map(|committed| (id, committed.enforcement))
     }
 }

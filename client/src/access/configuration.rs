@@ -34,16 +34,16 @@ impl Client {
             match page.last() {
                 None => return Ok(keys),
                 Some(last) if Some(&last.name) > after.as_ref() => keys.extend(page),
-                Some(_) => return Err(bad("shows a list of keys that does not advance").into()),
+                Some(_) => return Err(bad("returned a page of keys that does not advance the list").into()),
             }
         }
     }
 
-    /// Orders one command of a plan, about all versions of a key or about none.
+    /// Commits one command of a plan, which is about all versions of `key`, or about no key.
     #[doc(hidden)]
-    pub async fn order_planned(&self, command: Command, key: Option<KeyId>) -> Result<Option<Enforcement>, Error> {
+    pub async fn commit_planned(&self, command: Command, key: Option<KeyId>) -> Result<Option<Enforcement>, Error> {
         let request = self.prepare_as(payload::RAW, command, key, VersionSelector::All, Vec::new())?;
-        Ok(self.order(request, key, None).await?.enforcement)
+        Ok(self.commit(request, key, None).await?.enforcement)
     }
 
     /// Puts the uploaded edits of an atomic change of access into its proposal, which names them only by their digests.
@@ -59,7 +59,7 @@ impl Client {
         let check = |reply: v1::QueryReply| {
             let pieces: Vec<Piece> = read("pieces of a change", &reply.answer)?;
             let is_genuine = pieces.iter().map(Piece::digest).eq(uploaded.iter().copied());
-            if is_genuine { Ok(pieces) } else { Err(bad("shows other edits than those that were proposed")) }
+            if is_genuine { Ok(pieces) } else { Err(bad("returned edits that differ from the proposed ones")) }
         };
         match self.read_one(Query::of, self.prepare(ConfigCommand::ShowPieces(proposal.digest))?, check).await {
             Ok(pieces) => {

@@ -21,13 +21,14 @@ impl Client {
     pub async fn add_data_grant(&self, name: &Name, key: PublicKey, grant: DataGrant) -> Result<RequestId, Error> {
         let prepared = self.prepare(GrantCommand::Add { name: name.clone(), key, grant })?;
         let id = prepared.id;
-        self.order(prepared, None, None).await.map(|_| id)
+        self.commit(prepared, None, None).await.map(|_| id)
     }
 
-    /// Every client that has such roles, with them. [`Client::list_clients`] shows the other roles.
+    /// Lists each client's roles for data and secrets. [`Client::list_clients`] shows the other roles.
     ///
     /// # Errors
-    /// What the table has for reads; `invalid_argument` from a cluster at state version 1, which has no such roles.
+    /// The [general errors](Client#the-error-table) of a read; `invalid_argument` from a cluster at state version 1,
+    /// which has no such roles.
     pub async fn list_data_grants(&self) -> Result<BTreeMap<Name, BTreeSet<DataGrant>>, Error> {
         match self.grant_pages(|after| GrantCommand::ListAll { after }).await {
             // Below state version 4.

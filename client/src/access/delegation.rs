@@ -31,9 +31,10 @@ use crate::transport::client::Client;
 /// The text of the ACL policy `default`, until an owner writes another.
 pub const DEFAULT_POLICY: &str = include_str!("default-policy.hcl");
 
-/// What one owner has delegated.
+/// A handle for one owner's ACL policies, auth mounts, groups and tokens.
 ///
-/// Every method fails with `permission_denied` unless the owner has the role `delegator`, and otherwise as the table has it.
+/// Every method fails with `permission_denied` unless the owner has the role `delegator`, and can fail with the
+/// [general errors](Client#the-error-table).
 pub struct Delegations {
     client: Client,
     owner: Name,
@@ -43,7 +44,7 @@ pub struct Delegations {
 pub struct MountWithRoles {
     /// The mount.
     pub mount: AuthMount,
-    /// Its roles, in order.
+    /// The mount's roles, in order.
     pub roles: Vec<AuthRole>,
 }
 
@@ -51,14 +52,14 @@ pub struct MountWithRoles {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct GroupSettings {
-    /// Its name, as it was given.
+    /// The group's name, as it was given.
     pub name: String,
     /// Vault's `metadata`.
     pub metadata: BTreeMap<String, String>,
 }
 
 impl GroupSettings {
-    /// `None` if a later release has written them.
+    /// Parses a group's settings; `None` if a later release has written them.
     #[must_use]
     pub fn of(group: &ExternalGroup) -> Option<Self> {
         serde_json::from_str(&group.settings).ok()
@@ -89,7 +90,7 @@ fn accessors_among(records: &[Stored]) -> BTreeMap<Name, String> {
     accessors
 }
 
-/// Returns once no agent uses the records and mounts that it has read so far.
+/// Waits until every agent's cached records and mounts have expired.
 pub async fn outlast_caches() {
     tokio::time::sleep(Duration::from_millis(DELEGATION_CACHE_MS)).await;
 }
@@ -104,8 +105,8 @@ impl Client {
 }
 
 impl Delegations {
-    /// Changes take the identity of the owner, of its own child session, or of a token if policies may grant administration.
-    /// Whoever may list clients can read.
+    /// Creates a handle for the records of `owner`. To change them, `client` must be the owner, one of its child
+    /// sessions, or a token if policies may grant administration. Whoever may list clients can read them.
     #[must_use]
     pub const fn new(client: Client, owner: Name) -> Self {
         Self { client, owner }
@@ -119,8 +120,8 @@ impl Delegations {
         self.client.query_majority(what, self.client.prepare(self.command(operation))?).await
     }
 
-    async fn order(&self, operation: Delegation) -> Result<(), Error> {
-        self.client.order_command(self.command(operation)).await.map(drop)
+    async fn commit(&self, operation: Delegation) -> Result<(), Error> {
+        self.client.commit_command(self.command(operation)).await.map(drop)
     }
 
     async fn change(&self, operation: Delegation) -> Result<AccessChange, Error> {
@@ -129,12 +130,12 @@ impl Delegations {
         Ok(change)
     }
 
-    /// Those of up to 64 records that exist, and the revision of the policies.
+    /// Reads up to 64 records, skipping those that do not exist, and the revision of the policies.
     pub async fn show(&self, ids: BTreeSet<RecordId>) -> Result<Shown, Error> {
         self.ask("records of an owner", Delegation::Show(ids)).await
     }
 
-    /// One record.
+    /// Reads one record, if it exists.
     pub async fn get(&self, id: &RecordId) -> Result<Option<Stored>, Error> {
         let shown = self.show([id.clone()].into()).await?;
         Ok(shown.records.into_iter().find(|stored| stored.record.id() == *id))
@@ -150,7 +151,10 @@ impl Delegations {
             match page.last() {
                 None => return Ok(all),
                 Some(last) if Some(last.record.id()) <= after => {
-                    return Err(Error::new(ErrorCode::VerificationFailed, "a node's list does not advance"));
+                    return Err(Error::new(
+                        ErrorCode::VerificationFailed,
+                        "a node returned a page that does not advance the list",
+                    ));
                 }
                 Some(_) => all.extend(page),
             }
@@ -238,10 +242,10 @@ impl Delegations {
         self.change(Delegation::Put { record, replaces, parent: parent.map(Stored::digest) }).await
     }
 
-    /// Adds a secret id to a role. No agent caches those.
+    /// Adds a secret id to a role. Agents do not cache secret ids.
     pub async fn add_secret_id(&self, secret_id: SecretId, role: &Stored) -> Result<(), Error> {
         let record = Record::SecretId(secret_id);
-        self.order(Delegation::Put { record, replaces: None, parent: Some(role.digest()) }).await
+        self.commit(Delegation::Put { record, replaces: None, parent: Some(role.digest()) }).await
     }
 
     /// Removes a record and all below it, or fails with `not_found`.
@@ -258,11 +262,11 @@ impl Delegations {
         secret_id: Option<Digest>,
         token: NewToken,
     ) -> Result<(), Error> {
-        self.order(Delegation::LogIn { mount: role.mount.clone(), role: role.name.clone(), checked, secret_id, token })
+        self.commit(Delegation::LogIn { mount: role.mount.clone(), role: role.name.clone(), checked, secret_id, token })
             .await
     }
 
-    /// [`Self::log_in`] from state version 5 on, with what the credential has shown about its subject.
+    /// Like [`Self::log_in`], and also stores the subject's entity. Needs state version 5.
     pub async fn log_in_as(
         &self,
         role: &AuthRole,
@@ -273,10 +277,11 @@ impl Delegations {
         entity: Entity,
     ) -> Result<(), Error> {
         let AuthRole { mount, name, .. } = role.clone();
-        self.order(Delegation::LogInAs { mount, role: name, checked, secret_id, token, end, entity }).await
+        self.commit(Delegation::LogInAs { mount, role: name, checked, secret_id, token, end, entity }).await
     }
 
-    /// Opens a session with any policies, from state version 5 on. For a delegated session that is administration.
+    /// Opens a session with any policies, from state version 5 on. A delegated session needs the right to administer
+    /// for this.
     pub async fn issue_token(
         &self,
         policies: BTreeSet<Name>,
@@ -284,7 +289,7 @@ impl Delegations {
         token: NewToken,
         end: TokenEnd,
     ) -> Result<(), Error> {
-        self.order(Delegation::IssueToken { policies, is_orphan, token, end }).await
+        self.commit(Delegation::IssueToken { policies, is_orphan, token, end }).await
     }
 
     /// The entity of one of the owner's sessions. It never changes, and there is none below state version 5.
@@ -294,7 +299,7 @@ impl Delegations {
 
     /// Opens a session with policies. A delegated session may do that too, with a subset of its own.
     pub async fn create_token(&self, policies: BTreeSet<Name>, is_orphan: bool, token: NewToken) -> Result<(), Error> {
-        self.order(Delegation::CreateToken { policies, is_orphan, token }).await
+        self.commit(Delegation::CreateToken { policies, is_orphan, token }).await
     }
 
     /// One of the owner's sessions.
@@ -305,7 +310,7 @@ impl Delegations {
         }
     }
 
-    /// The owner's sessions after an identity. It stops once it has more than `limit`.
+    /// Lists the owner's sessions after an identity, and stops once it has more than `limit`.
     pub async fn tokens(&self, after: Option<PublicKey>, limit: usize) -> Result<Vec<Session>, Error> {
         let page = |after| async move {
             self.client
@@ -315,12 +320,12 @@ impl Delegations {
         session_pages(after, limit, page).await
     }
 
-    /// Extends one of them to `ttl` from now, or as far as its limits allow.
+    /// Extends one of the owner's sessions to `ttl` from now, or as far as its limits allow.
     pub async fn renew_token(&self, identity: PublicKey, ttl: Duration) -> Result<(), Error> {
-        self.order(Delegation::RenewToken(identity, millis(ttl))).await
+        self.commit(Delegation::RenewToken(identity, millis(ttl))).await
     }
 
-    /// Revokes one of them and its children, or fails with `not_found`.
+    /// Revokes one of the owner's sessions and its children, or fails with `not_found`.
     pub async fn revoke_token(&self, identity: PublicKey) -> Result<AccessChange, Error> {
         self.client.change_access(&self.owner, self.command(Delegation::RevokeToken(identity))).await
     }

@@ -16,16 +16,16 @@ impl Client {
     /// Opens, renews, revokes or closes leases. That takes the right `manage leases` on their mount.
     ///
     /// # Errors
-    /// `permission_denied` also if the holder lacks its right; `not_found` for the renewal of an ended lease; `too_large` if a
-    /// quota is full; and what the table has for ordered requests.
+    /// `permission_denied` also if the holder lacks its right; `not_found` for the renewal of an ended lease;
+    /// `too_large` if a quota is full; and the [general errors](Client#the-error-table) of a change.
     pub async fn change_leases(&self, command: LeaseCommand) -> Result<(), Error> {
-        Box::pin(self.order_command(command)).await.map(drop)
+        Box::pin(self.commit_command(command)).await.map(drop)
     }
 
-    /// Those of some leases that exist, according to a majority of the voters.
+    /// Reads the leases with these ids that exist, according to a majority of the voters.
     ///
     /// # Errors
-    /// `no_quorum`, and what the table has for reads.
+    /// `no_quorum`, and the [general errors](Client#the-error-table) of a read.
     pub async fn leases(&self, mount: &Name, ids: BTreeSet<LeaseId>) -> Result<Vec<Lease>, Error> {
         self.without_fallback().query_majority("leases", self.prepare(LeaseCommand::Show(mount.clone(), ids))?).await
     }
@@ -33,7 +33,7 @@ impl Client {
     /// A page of a mount's leases, or of those that have ended, according to one node.
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn list_leases(
         &self,
         mount: &Name,
@@ -43,7 +43,7 @@ impl Client {
         let command = LeaseCommand::List { mount: mount.clone(), after, only_ended };
         let page: LeasePage = self.query_list("list of leases", self.prepare(command)?).await?;
         if page.next.is_some() && page.next <= after {
-            return Err(bad("shows a list of leases that does not advance").into());
+            return Err(bad("returned a page of leases that does not advance the list").into());
         }
         Ok(page)
     }

@@ -28,7 +28,8 @@ impl Client {
     /// changes.
     ///
     /// # Errors
-    /// `already_exists`; `not_found` for a broker or the tenant; and what the table has for ordered requests.
+    /// `already_exists`; `not_found` for a broker or the tenant; and the [general errors](Client#the-error-table) of a
+    /// change.
     pub async fn put_login_role(&self, role: LoginRole, replace: bool) -> Result<AccessChange, Error> {
         self.change_access(&role.name.clone(), LoginCommand::PutRole { role, replace }).await
     }
@@ -36,7 +37,7 @@ impl Client {
     /// Removes a login role, and ends its sessions.
     ///
     /// # Errors
-    /// `not_found`, and what the table has for ordered requests.
+    /// `not_found`, and the [general errors](Client#the-error-table) of a change.
     pub async fn remove_login_role(&self, name: &Name) -> Result<AccessChange, Error> {
         self.change_access(name, LoginCommand::RemoveRole(name.clone())).await
     }
@@ -44,7 +45,8 @@ impl Client {
     /// A login role, according to a majority of the voters.
     ///
     /// # Errors
-    /// `permission_denied` unless this client brokers it or may list clients; `not_found`; and what the table has for reads.
+    /// `permission_denied` unless this client brokers it or may list clients; `not_found`; and the
+    /// [general errors](Client#the-error-table) of a read.
     pub async fn login_role(&self, name: &Name) -> Result<LoginRoleRecord, Error> {
         self.without_fallback().query_majority("login role", self.prepare(LoginCommand::ShowRole(name.clone()))?).await
     }
@@ -52,7 +54,7 @@ impl Client {
     /// The login roles that this client brokers, or all if it may list clients.
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn login_roles(&self) -> Result<Vec<LoginRoleRecord>, Error> {
         self.login_roles_after(String::new(), usize::MAX).await
     }
@@ -75,7 +77,8 @@ impl Client {
     /// the subject's sessions.
     ///
     /// # Errors
-    /// `not_found`; `wrong_state` unless the role's method is AppRole; and what the table has for ordered requests.
+    /// `not_found`; `wrong_state` unless the role's method is AppRole; and the [general errors](Client#the-error-table)
+    /// of a change.
     pub async fn set_secret_id(
         &self,
         role: &Name,
@@ -90,17 +93,17 @@ impl Client {
     /// Registers a client without roles, for login roles to name as their broker.
     ///
     /// # Errors
-    /// `already_exists`, and what the table has for ordered requests.
+    /// `already_exists`, and the [general errors](Client#the-error-table) of a change.
     pub async fn add_broker(&self, name: &Name, key: PublicKey) -> Result<RequestId, Error> {
         let prepared = self.prepare(LoginCommand::AddBroker { name: name.clone(), key })?;
         let id = prepared.id;
-        self.order(prepared, None, None).await.map(|_| id)
+        self.commit(prepared, None, None).await.map(|_| id)
     }
 
     /// Adds a client to the brokers of a login role, and changes nothing else. It needs state version 4.
     ///
     /// # Errors
-    /// `not_found`, `already_exists`, and what the table has for ordered requests.
+    /// `not_found`, `already_exists`, and the [general errors](Client#the-error-table) of a change.
     pub async fn assign_broker(&self, role: &Name, client: &Name) -> Result<AccessChange, Error> {
         self.change_access(role, LoginCommand::AssignBroker { role: role.clone(), client: client.clone() }).await
     }
@@ -108,7 +111,7 @@ impl Client {
     /// Names all the subjects that a client logs in as, so that it cannot approve their requests.
     ///
     /// # Errors
-    /// `not_found`, and what the table has for ordered requests.
+    /// `not_found`, and the [general errors](Client#the-error-table) of a change.
     pub async fn set_subjects(&self, client: &Name, subjects: BTreeSet<String>) -> Result<AccessChange, Error> {
         self.change_access(client, LoginCommand::SetSubjects { client: client.clone(), subjects }).await
     }
@@ -116,25 +119,27 @@ impl Client {
     /// The subjects that a client logs in as.
     ///
     /// # Errors
-    /// `not_found`, and what the table has for reads.
+    /// `not_found`, and the [general errors](Client#the-error-table) of a read.
     pub async fn subjects(&self, client: &Name) -> Result<BTreeSet<String>, Error> {
         self.query_majority("list of subjects", self.prepare(LoginCommand::ShowSubjects(client.clone()))?).await
     }
 
-    /// As a broker, opens sessions for up to 16 subjects whose credentials meet the requirements in `checked`: all of them, or none.
+    /// As a broker, opens sessions for up to 16 subjects whose credentials meet the requirements in `checked`: either
+    /// all sessions open, or none.
     ///
     /// # Errors
-    /// `wrong_state` if those requirements have changed; `too_large` above a quota; and what the table has for ordered requests.
+    /// `wrong_state` if those requirements have changed; `too_large` above a quota; and the
+    /// [general errors](Client#the-error-table) of a change.
     pub async fn open_sessions(&self, checked: &LoginRoleRecord, sessions: Vec<NewSession>) -> Result<(), Error> {
         let command =
             SessionCommand::Open { role: checked.role.name.clone(), checked: checked.requirements(), sessions };
-        self.order_command(command).await.map(drop)
+        self.commit_command(command).await.map(drop)
     }
 
     /// Opens a session that has this client's or session's rights on keys and secrets, and ends with it at the latest.
     ///
     /// # Errors
-    /// `too_large` above a quota, and what the table has for ordered requests.
+    /// `too_large` above a quota, and the [general errors](Client#the-error-table) of a change.
     pub async fn open_child_session(
         &self,
         identity: SessionKey,
@@ -142,15 +147,16 @@ impl Client {
         max_ttl: Duration,
     ) -> Result<(), Error> {
         let command = SessionCommand::OpenChild { identity, ttl_ms: millis(ttl), max_ttl_ms: millis(max_ttl) };
-        self.order_command(command).await.map(drop)
+        self.commit_command(command).await.map(drop)
     }
 
     /// Extends this session to `ttl` from now, or as far as its limits allow.
     ///
     /// # Errors
-    /// `unknown_client` if it has ended; `invalid_argument` if this is a client; and what the table has for ordered requests.
+    /// `unknown_client` if it has ended; `invalid_argument` if this is a client; and the
+    /// [general errors](Client#the-error-table) of a change.
     pub async fn renew_session(&self, ttl: Duration) -> Result<(), Error> {
-        self.order_command(SessionCommand::Renew(millis(ttl))).await.map(drop)
+        self.commit_command(SessionCommand::Renew(millis(ttl))).await.map(drop)
     }
 
     /// Revokes this session and its children.
@@ -164,7 +170,7 @@ impl Client {
     /// Revokes sessions and their children. Their subjects can log in again.
     ///
     /// # Errors
-    /// `not_found`, and what the table has for ordered requests.
+    /// `not_found`, and the [general errors](Client#the-error-table) of a change.
     pub async fn revoke_sessions(&self, which: SessionSelector) -> Result<AccessChange, Error> {
         self.change_sessions(SessionCommand::Revoke(which)).await
     }
@@ -172,13 +178,13 @@ impl Client {
     async fn change_sessions(&self, command: SessionCommand) -> Result<AccessChange, Error> {
         let prepared = self.prepare(command)?;
         let request_id = prepared.id;
-        Ok(AccessChange { request_id, enforcement: self.order(prepared, None, None).await?.enforcement })
+        Ok(AccessChange { request_id, enforcement: self.commit(prepared, None, None).await?.enforcement })
     }
 
     /// The valid sessions of a login role, or all, according to one node.
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn sessions(&self, role: Option<&Name>) -> Result<Vec<Session>, Error> {
         self.sessions_after(role, None, usize::MAX).await
     }
@@ -203,15 +209,16 @@ impl Client {
         session_pages(after, limit, |after| list(SessionCommand::List { role: role.cloned(), after })).await
     }
 
-    /// Who this client or session is.
+    /// Describes this client or session.
     ///
     /// # Errors
-    /// `unknown_client` for a session that has ended, and what the table has for reads.
+    /// `unknown_client` for a session that has ended, and the [general errors](Client#the-error-table) of a read.
     pub async fn caller(&self) -> Result<Caller, Error> {
         self.query_majority("own identity", self.prepare(SessionCommand::ShowOwn)?).await
     }
 
-    /// The tenant of this client or session, according to a majority of the voters: one node alone could send names elsewhere.
+    /// The tenant of this client or session, according to a majority of the voters: a single node could otherwise
+    /// redirect names to another tenant.
     ///
     /// # Errors
     /// `no_quorum` without such a majority; otherwise as [`Client::caller`].
@@ -219,16 +226,16 @@ impl Client {
         Ok(self.without_fallback().caller().await?.tenant)
     }
 
-    /// Whom this session acts for, according to a majority of the voters. `None` for a client.
+    /// The client that this session acts for, according to a majority of the voters. `None` for a client.
     #[doc(hidden)]
     pub async fn session_owner(&self) -> Result<Option<Owner>, Error> {
         Ok(self.without_fallback().caller().await?.session.map(|session| session.owner))
     }
 
-    /// Those of some actions that this client or session may take on a key or secret, at once or with approvals.
+    /// The subset of `actions` that this client or session may take on a key or secret, at once or with approvals.
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn permitted(&self, actions: BTreeSet<String>, target: &str) -> Result<BTreeSet<String>, Error> {
         self.query_majority(
             "permissions",
@@ -237,11 +244,12 @@ impl Client {
         .await
     }
 
-    /// Whom this identity acts for, if a majority of the voters agree that it may take an action on a key or a secret
-    /// without approvals or a second factor. The key or secret need not exist.
+    /// Returns whom this identity acts for, if a majority of the voters agrees that it may take an action on a key or a
+    /// secret without approvals or a second factor. The key or secret need not exist.
     ///
     /// # Errors
-    /// `permission_denied` or `second_factor_needed` if it may not; `no_quorum`; and what the table has for reads.
+    /// `permission_denied` or `second_factor_needed` if it may not; `no_quorum`; and the
+    /// [general errors](Client#the-error-table) of a read.
     pub async fn authorise(&self, action: &str, target: &str) -> Result<Owner, Error> {
         let command = SessionCommand::Authorise { action: action.to_owned(), target: target.to_owned() };
         self.without_fallback().query_majority("permission", self.prepare(command)?).await

@@ -14,7 +14,7 @@ impl Client {
     /// The mounts whose paths start with `prefix`. A tenant's client sees only its own.
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn mounts(&self, prefix: &str) -> Result<MountPage, Error> {
         let mut earlier = Vec::new();
         let mut after = String::new();
@@ -34,17 +34,18 @@ impl Client {
     /// Records a mount in place of `before`.
     ///
     /// # Errors
-    /// `already_exists` if it overlaps another; `wrong_state` if `before` is not the present record; and what the table has for
-    /// ordered requests.
+    /// `already_exists` if it overlaps another; `wrong_state` if `before` is not the present record; and the
+    /// [general errors](Client#the-error-table) of a change.
     pub async fn put_mount(&self, mount: Mount, before: Option<Mount>) -> Result<(), Error> {
-        self.order_command(MountCommand::Put { mount, before }).await.map(drop)
+        self.commit_command(MountCommand::Put { mount, before }).await.map(drop)
     }
 
     /// Removes the record of a mount. It deletes no key or secret.
     ///
     /// # Errors
-    /// `not_found`; `wrong_state` while it holds any that is not deleted; and what the table has for ordered requests.
+    /// `not_found`; `wrong_state` while it holds any that is not deleted; and the
+    /// [general errors](Client#the-error-table) of a change.
     pub async fn remove_mount(&self, path: &Name, engine: Engine) -> Result<(), Error> {
-        self.order_command(MountCommand::Remove(path.clone(), engine)).await.map(drop)
+        self.commit_command(MountCommand::Remove(path.clone(), engine)).await.map(drop)
     }
 }

@@ -46,14 +46,14 @@ pub fn nonce_for(identity: &PublicKey) -> String {
     format!("{NONCE_PREFIX}{}", hash(&identity.to_string()))
 }
 
-/// What [`nonce_for`] starts with. Such a token opens no other session.
+/// The prefix of every [`nonce_for`]. A token with such a nonce can open no other session.
 pub const NONCE_PREFIX: &str = "symbolon.";
 
-/// What an issuer publishes about itself.
+/// An issuer's OpenID Connect discovery document.
 #[derive(Debug, Clone, Deserialize)]
 pub struct Discovery {
     issuer: String,
-    /// Where its public keys are.
+    /// The URL of the issuer's public keys.
     pub jwks_uri: String,
     authorization_endpoint: Option<String>,
     token_endpoint: Option<String>,
@@ -74,7 +74,7 @@ pub enum ClientAuth {
 }
 
 impl Discovery {
-    /// Fetches an issuer's document.
+    /// Fetches an issuer's discovery document.
     ///
     /// # Errors
     /// As [`Web::get`], also if the document names another issuer.
@@ -104,12 +104,12 @@ pub struct SignIn {
     discovery: Discovery,
     client_id: String,
     client_secret: Option<Zeroizing<String>>,
-    /// How the secret is sent, if the issuer's document is not to decide.
+    /// How the client secret is sent; `None` follows the discovery document.
     pub client_auth: Option<ClientAuth>,
     scope: String,
 }
 
-/// What an issuer gives for a sign-in.
+/// The tokens that an issuer returns for a sign-in.
 pub struct Tokens {
     /// The ID token.
     pub id: Zeroizing<String>,
@@ -147,13 +147,13 @@ impl From<IssuerError> for Error {
     }
 }
 
-/// What a person is asked to do on another device.
+/// The instructions for signing in on another device (RFC 8628).
 #[derive(Deserialize)]
 pub struct DeviceCode {
     device_code: String,
     /// The code to enter.
     pub user_code: String,
-    /// Where to enter it.
+    /// The URL at which to enter the code.
     #[serde(alias = "verification_url")]
     pub verification_uri: String,
     interval: Option<u64>,
@@ -231,7 +231,7 @@ impl SignIn {
         Ok(answer)
     }
 
-    /// Where to send the browser.
+    /// The authorization URL to open in the browser.
     ///
     /// # Errors
     /// `unsupported` if the issuer has no such page, and `invalid_argument` if its address is not https.
@@ -239,7 +239,7 @@ impl SignIn {
         self.authorization_url_with(attempt, &attempt.state(), redirect_uri, nonce)
     }
 
-    /// The same with a `state` of the caller's, who then checks it.
+    /// Like [`Self::authorization_url`], with a `state` that the caller chooses and must check.
     ///
     /// # Errors
     /// As [`SignIn::authorization_url`].

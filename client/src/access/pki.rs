@@ -23,7 +23,8 @@ fn is_too_new(error: &Error) -> bool {
     matches!(error.code(), ErrorCode::Unsupported | ErrorCode::InvalidArgument)
 }
 
-/// A PKI mount. Its list of certificates is one node's word, unless the client [confirms lists](Client::with_confirmed_lists).
+/// A PKI mount. Its list of certificates comes from one node, unless the client [confirms
+/// lists](Client::with_confirmed_lists).
 ///
 /// Below state version 4, reads find nothing, and changes fail.
 pub struct PkiMount<'a> {
@@ -38,8 +39,8 @@ impl<'a> PkiMount<'a> {
         Self { client, path }
     }
 
-    async fn order(&self, operation: PkiOperation) -> Result<(), Error> {
-        Box::pin(self.client.order_command(PkiCommand { mount: self.path.clone(), operation })).await.map(drop)
+    async fn commit(&self, operation: PkiOperation) -> Result<(), Error> {
+        Box::pin(self.client.commit_command(PkiCommand { mount: self.path.clone(), operation })).await.map(drop)
     }
 
     async fn ask<A: Wire + Default>(&self, what: &str, operation: PkiOperation) -> Result<A, Error> {
@@ -58,24 +59,24 @@ impl<'a> PkiMount<'a> {
         Ok(self.client.state_version().await? >= STATE_VERSION)
     }
 
-    /// The keys that it has beside its `authority`, which may be among them.
+    /// The mount's signing keys besides its `authority`, which may also be listed.
     pub async fn keys(&self) -> Result<BTreeSet<Name>, Error> {
         self.ask("keys of a mount", PkiOperation::ShowKeys).await
     }
 
-    /// Lets agents sign with a key for its roles. That takes control of the key, and the right to sign with it.
+    /// Lets agents sign with a key for the mount's roles. This needs control of the key, and the right to sign with it.
     pub async fn add_key(&self, key: &Name) -> Result<(), Error> {
-        self.order(PkiOperation::AddKey(key.clone())).await
+        self.commit(PkiOperation::AddKey(key.clone())).await
     }
 
-    /// Takes that back, unless the key is its `authority`.
+    /// Removes a key from the mount, unless it is the mount's `authority`.
     pub async fn remove_key(&self, key: &Name) -> Result<(), Error> {
-        self.order(PkiOperation::RemoveKey(key.clone())).await
+        self.commit(PkiOperation::RemoveKey(key.clone())).await
     }
 
     /// Stores certificates, or fails with `too_large` if a quota is full.
     pub async fn store(&self, certificates: Vec<IssuedCertificate>) -> Result<(), Error> {
-        self.order(PkiOperation::Store(certificates)).await
+        self.commit(PkiOperation::Store(certificates)).await
     }
 
     /// The certificate with a serial number.
@@ -110,7 +111,7 @@ impl<'a> PkiMount<'a> {
                 return Err(bad("counts more certificates than a mount can have").into());
             }
             if due > 0 {
-                self.order(PkiOperation::Forget { before_s }).await?;
+                self.commit(PkiOperation::Forget { before_s }).await?;
             }
             removed += due;
             if due < CERTIFICATES_PER_REMOVAL as u64 {

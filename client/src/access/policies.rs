@@ -18,25 +18,25 @@ use crate::transport::client::Client;
 use crate::transport::link::rpc::ReadPolicies;
 use crate::trust::{bad, read};
 
-/// A change of who may do what.
+/// The result of a change to access rights.
 #[derive(Debug, Clone)]
 pub struct AccessChange {
-    /// The request.
+    /// The id of the request.
     pub request_id: RequestId,
-    /// How far what it takes away, if it does, is gone.
+    /// How far the change is enforced, if it withdraws access.
     pub enforcement: Option<Enforcement>,
 }
 
-/// What somebody may want to do.
+/// A hypothetical request, for [`Client::check_policy`].
 #[derive(Debug, Clone)]
 pub struct Question {
     /// The client.
     pub client: Name,
-    /// The name of an action, as policies have it.
+    /// The name of an action, as policies spell it.
     pub action: String,
-    /// The key that it is about.
+    /// The key that the action is on.
     pub key: Option<Name>,
-    /// When, milliseconds since 1970; none for now.
+    /// The time of the request, in milliseconds since 1970; `None` for now.
     pub at_ms: Option<u64>,
     /// Attributes of the request.
     pub context: BTreeMap<String, String>,
@@ -44,11 +44,11 @@ pub struct Question {
 
 /// # Policies and groups
 impl Client {
-    /// Writes a policy, or writes it anew.
+    /// Creates or replaces a policy.
     ///
     /// # Errors
-    /// `invalid_argument` with the place when the text is no policy, `last_administrator` when it would lock all of them out, and
-    /// what the table has for ordered requests.
+    /// `invalid_argument` with the place when the text is no policy, `last_administrator` when it would lock all of
+    /// them out, and the [general errors](Client#the-error-table) of a change.
     pub async fn put_policy(&self, name: &Name, text: &str) -> Result<AccessChange, Error> {
         self.change_access(name, Action::PutPolicy { name: name.clone(), text: text.to_owned() }).await
     }
@@ -56,7 +56,7 @@ impl Client {
     /// Removes a policy.
     ///
     /// # Errors
-    /// `not_found`, `last_administrator`, and what the table has for ordered requests.
+    /// `not_found`, `last_administrator`, and the [general errors](Client#the-error-table) of a change.
     pub async fn remove_policy(&self, name: &Name) -> Result<AccessChange, Error> {
         self.change_access(name, Action::RemovePolicy { name: name.clone() }).await
     }
@@ -64,7 +64,8 @@ impl Client {
     /// Puts clients into a group.
     ///
     /// # Errors
-    /// `not_found`, `already_exists`, `last_administrator`, and what the table has for ordered requests.
+    /// `not_found`, `already_exists`, `last_administrator`, and the [general errors](Client#the-error-table) of a
+    /// change.
     pub async fn add_to_group(&self, group: &Name, clients: BTreeSet<Name>) -> Result<AccessChange, Error> {
         self.change_access(group, Action::AddToGroup { group: group.clone(), clients }).await
     }
@@ -72,7 +73,7 @@ impl Client {
     /// Takes clients out of a group.
     ///
     /// # Errors
-    /// `not_found`, `last_administrator`, and what the table has for ordered requests.
+    /// `not_found`, `last_administrator`, and the [general errors](Client#the-error-table) of a change.
     pub async fn remove_from_group(&self, group: &Name, clients: BTreeSet<Name>) -> Result<AccessChange, Error> {
         self.change_access(group, Action::RemoveFromGroup { group: group.clone(), clients }).await
     }
@@ -80,22 +81,22 @@ impl Client {
     pub(crate) async fn change_access(&self, name: &Name, action: impl Into<Command>) -> Result<AccessChange, Error> {
         let prepared = self.prepare(action)?;
         let request_id = prepared.id;
-        let ordered = self.order(prepared, None, None).await?;
-        match ordered.outcome {
+        let committed = self.commit(prepared, None, None).await?;
+        match committed.outcome {
             Outcome::AccessChanged { name: changed } if changed == *name => {
-                Ok(AccessChange { request_id, enforcement: ordered.enforcement })
+                Ok(AccessChange { request_id, enforcement: committed.enforcement })
             }
             other => {
-                let message = format!("a change of `{name}` was asked for, the outcome is {other:?}");
+                let message = format!("unexpected outcome of changing `{name}`: {other:?}");
                 Err(Error::new(ErrorCode::Internal, message).of_request(request_id))
             }
         }
     }
 
-    /// All policies, by name; not the roles, which every cluster has.
+    /// Lists the stored policies by name, without the built-in policies of the roles.
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn policies(&self) -> Result<Vec<PolicyRecord>, Error> {
         self.read_policies("list of policies", Action::ListPolicies).await
     }
@@ -103,7 +104,7 @@ impl Client {
     /// The members of each group.
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn groups(&self) -> Result<BTreeMap<Name, BTreeSet<Name>>, Error> {
         type Page = (Vec<(Name, BTreeSet<Name>)>, Option<String>);
         let mut members: BTreeMap<Name, BTreeSet<Name>> = BTreeMap::new();
@@ -119,16 +120,21 @@ impl Client {
             match next {
                 // A list that does not move forward would never end.
                 Some(next) if next > after => after = next,
-                Some(_) => return Err(Error::from(bad("shows a list of groups that does not go on".to_owned()))),
+                Some(_) => {
+                    return Err(Error::from(
+                        bad("returned a page of groups that does not advance the list".to_owned()),
+                    ));
+                }
                 None => return Ok(members),
             }
         }
     }
 
-    /// What the cluster would decide, and by which policies.
+    /// Asks what the cluster would decide about a request, and by which policies.
     ///
     /// # Errors
-    /// `not_found` and `invalid_argument` naming what there is not, and what the table has for reads.
+    /// `not_found` and `invalid_argument` naming what does not exist, and the [general errors](Client#the-error-table)
+    /// of a read.
     pub async fn check_policy(&self, question: Question) -> Result<Decision, Error> {
         let Question { client, action, key, at_ms, context } = question;
         let asking = self.with_context(context);

@@ -10,12 +10,12 @@ use symbolon_protocol::state::records::ClientRecord;
 use crate::base::error::Error;
 use crate::transport::client::Client;
 
-/// A client, and what it has.
+/// A registered client with its access rights.
 #[derive(Debug, Clone)]
 pub struct Registered {
-    /// Its name and credentials.
+    /// The client's name and credentials.
     pub record: ClientRecord,
-    /// Its roles and groups. Its subjects are left out, since they take a request for each client.
+    /// The client's roles and groups. Its subjects are left out, since they take a request for each client.
     pub access: ClientAccess,
 }
 

@@ -16,7 +16,7 @@ impl Client {
     /// Adds a tenant.
     ///
     /// # Errors
-    /// `already_exists`, and what the table has for ordered requests.
+    /// `already_exists`, and the [general errors](Client#the-error-table) of a change.
     pub async fn add_tenant(&self, tenant: &Tenant) -> Result<AccessChange, Error> {
         self.change_access(tenant.name(), TenantCommand::Add(tenant.clone())).await
     }
@@ -24,7 +24,8 @@ impl Client {
     /// Removes a tenant. Its keys and secrets stay.
     ///
     /// # Errors
-    /// `not_found`; `wrong_state` while it has clients or login roles; and what the table has for ordered requests.
+    /// `not_found`; `wrong_state` while it has clients or login roles; and the [general errors](Client#the-error-table)
+    /// of a change.
     pub async fn remove_tenant(&self, tenant: &Tenant) -> Result<AccessChange, Error> {
         self.change_access(tenant.name(), TenantCommand::Remove(tenant.clone())).await
     }
@@ -32,7 +33,7 @@ impl Client {
     /// Every tenant, with the time at which it was added in milliseconds since 1970.
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn tenants(&self) -> Result<BTreeMap<Tenant, u64>, Error> {
         self.query_majority("list of tenants", self.prepare(TenantCommand::List)?).await
     }
@@ -40,7 +41,8 @@ impl Client {
     /// Confines a client to a tenant, and registers it without roles if it is new.
     ///
     /// # Errors
-    /// `not_found` for the tenant; `already_exists` if the client is in it; and what the table has for ordered requests.
+    /// `not_found` for the tenant; `already_exists` if the client is in it; and the
+    /// [general errors](Client#the-error-table) of a change.
     pub async fn add_to_tenant(&self, tenant: &Tenant, name: &Name, key: PublicKey) -> Result<AccessChange, Error> {
         self.change_access(name, TenantCommand::AddClient { name: name.clone(), key, tenant: tenant.clone() }).await
     }

@@ -7,13 +7,14 @@ use std::fmt::Write as _;
 
 use symbolon_protocol::id::Name;
 
-/// A name in lower case. Each character stays one, as in Vault.
+/// A name in lower case. Each character maps to exactly one, as in Vault.
 #[must_use]
 pub fn folded_name(text: &str) -> String {
     text.chars().filter_map(|c| c.to_lowercase().next()).collect()
 }
 
-/// How a name is stored, without the blanks around it. `None` if it is empty, too long, or has a control character.
+/// The stored form of a name, without surrounding white space. `None` if it is empty, too long, or has a control
+/// character.
 #[must_use]
 pub fn stored_name(text: &str) -> Option<Name> {
     let folded = Some(folded_name(text.trim())).filter(|folded| !folded.contains(char::is_control))?;
@@ -28,7 +29,8 @@ pub fn stored_name(text: &str) -> Option<Name> {
     Name::new(&stored).ok()
 }
 
-/// The inverse of [`stored_name`]. A name that this does not yield stays as it is, so that no two look the same.
+/// The inverse of [`stored_name`]. A name that [`stored_name`] cannot produce is shown unchanged, so that no two look
+/// the same.
 #[must_use]
 pub fn shown_name(name: &Name) -> String {
     let decode = || {

@@ -17,12 +17,12 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES: usize = 1 << 20;
 const REDIRECTS: usize = 3;
 
-/// How a provider is reached.
+/// The HTTP settings with which an identity provider is reached.
 #[derive(Clone, Default)]
 pub struct Web {
     /// The file of CA certificates to trust, in place of the system's.
     pub authorities: Option<PathBuf>,
-    /// The same in PEM, unless there is a file.
+    /// CA certificates in PEM, used if `authorities` names no file.
     pub authorities_pem: Option<String>,
     /// The URL of an HTTP proxy.
     pub proxy: Option<String>,
@@ -65,7 +65,8 @@ impl Web {
         for _ in 0..=REDIRECTS {
             let Answer { status, location, body, .. } = web.fetch(&url, None).await?;
             let Some(location) = location else { return document(&url, status, &Zeroizing::new(body)) };
-            let next = redirected(&url, &location).ok_or_else(|| failed(&url, "it redirects to no safe URL"))?;
+            let next = redirected(&url, &location)
+                .ok_or_else(|| failed(&url, "it redirects to a URL that is missing or not safe"))?;
             web.authorization.take_if(|_| origin(&next) != origin(&url));
             url = next;
         }
@@ -117,7 +118,7 @@ fn redirected(url: &str, location: &str) -> Option<String> {
     (to.starts_with("https:") || to == from).then_some(next)
 }
 
-/// A URL's scheme, host and port, in one spelling.
+/// A URL's scheme, host and port, in canonical form.
 #[must_use]
 pub fn origin(url: &str) -> Option<String> {
     let uri: Uri = url.parse().ok()?;

@@ -18,12 +18,12 @@ use crate::trust::read;
 /// The first entries are Raft's own, and have no time.
 const FIRST_ENTRIES: u32 = 8;
 
-/// Where the part of the history begins that a majority of the voters still has. Nodes prune it, and one that joins later has
-/// none of it.
+/// The start of the part of the history that a majority of the voters still has. Nodes prune the history, and a node
+/// that joins later lacks its earlier part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HistoryStart {
     index: u64,
-    /// The time of its first entry, in milliseconds since 1970.
+    /// The time of the first available entry, in milliseconds since 1970.
     pub time_ms: u64,
 }
 
@@ -36,7 +36,7 @@ impl HistoryStart {
 }
 
 impl Client {
-    /// Visits the matching entries of the history, oldest first, and returns where it began.
+    /// Visits the matching entries of the history, oldest first, and returns where the available history begins.
     #[doc(hidden)]
     pub async fn visit_confirmed_history(
         &self,

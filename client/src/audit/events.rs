@@ -1,4 +1,4 @@
-//! Events: what happened in the cluster and what its nodes found, in their order (`docs/spec/events.md`).
+//! Events: what happened in the cluster and what its nodes found, in order (`docs/spec/events.md`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,23 +20,25 @@ use crate::trust::{bad, read};
 /// Between two questions for new events.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// Events one after the other, from a place on. Whichever node answers, no event of the history is left out or told twice.
+/// A stream of events from a position on. No event of the history is skipped or repeated, whichever node answers.
 #[derive(Debug)]
 pub struct EventStream<'a> {
     client: &'a Client,
     filter: Filter,
     after: Option<Place>,
     more: bool,
-    /// The last finding of each node that was told.
+    /// For each node, the last of its findings that the stream has returned.
     found: BTreeMap<NodeId, u64>,
 }
 
 /// # Events
 impl Client {
-    /// A page of events: those after a place, or the newest. The word of the asked node; see [`Client::event_signature`].
+    /// Reads a page of events: those after a position, or the newest. They are one node's unverified claim; see
+    /// [`Client::event_signature`].
     ///
     /// # Errors
-    /// `not_found` when records after the place were removed because of their age, and what the table has for reads.
+    /// `not_found` when records after the place were removed because of their age, and the
+    /// [general errors](Client#the-error-table) of a read.
     pub async fn events(&self, after: Option<Place>, limit: u32, filter: &Filter) -> Result<EventPage, Error> {
         let action = Action::ReadEvents { after, limit, filter: filter.clone() };
         let prepared = self.prepare(action)?;
@@ -44,22 +46,22 @@ impl Client {
         Ok(self.read_one(ReadEvents, prepared, checked).await?.for_display())
     }
 
-    /// The cluster's own word for an event of the history: the signature of the log key over its document, which was checked.
+    /// Fetches and verifies the log key's signature over the document of an event in the history.
     ///
     /// # Errors
-    /// `not_found` while the log has no key or when too few holders have the record, `bad_certificate` when the cluster says something
-    /// else, and what the table has for reads. It takes the right to audit.
+    /// `not_found` while the log has no key or when too few holders have the record, `bad_certificate` when the cluster
+    /// says something else, and the [general errors](Client#the-error-table) of a read. It takes the right to audit.
     pub async fn event_signature(&self, event: &Event) -> Result<Signature, Error> {
         let document = self.event_document(event).to_json();
         let check = |answer: EventAnswer| {
             let log = self.trust().check_log_key(&answer.certificate)?;
             let is_good = log.key.verifies_raw(document.as_bytes(), &answer.signature);
-            if is_good { Ok(answer.signature) } else { Err(bad("tells of an event that the cluster did not sign")) }
+            if is_good { Ok(answer.signature) } else { Err(bad("reported an event that the cluster did not sign")) }
         };
         self.ask_audit(Question::Event { index: event.place.index }, check).await
     }
 
-    /// An event as webhooks have it.
+    /// The document that webhooks send for an event.
     #[must_use]
     pub fn event_document<'a>(&'a self, event: &'a Event) -> Document<'a> {
         let name = self.trust().genesis().name.as_str();
@@ -67,7 +69,7 @@ impl Client {
         Document::new(event, &Teller { cluster: self.trust().cluster(), name, node })
     }
 
-    /// Events from a place on, as they come.
+    /// Follows the events after a position.
     #[must_use]
     pub fn event_stream(&self, after: Place, filter: Filter) -> EventStream<'_> {
         EventStream { client: self, filter, after: Some(after), more: true, found: BTreeMap::new() }
@@ -75,8 +77,8 @@ impl Client {
 }
 
 impl EventStream<'_> {
-    /// The next events: at once as long as there are more, otherwise after a moment; perhaps none. After an error the stream goes on
-    /// where it was.
+    /// Returns the next events: at once if there is a backlog, otherwise after a short wait, and possibly none. After
+    /// an error, the stream resumes where it was.
     ///
     /// # Errors
     /// As [`Client::events`].
@@ -93,7 +95,7 @@ impl EventStream<'_> {
         Ok(page.events)
     }
 
-    /// Where the stream is: to go on from there later.
+    /// The stream's position, from which a later stream can resume.
     #[must_use]
     pub const fn place(&self) -> Option<Place> {
         self.after

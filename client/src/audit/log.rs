@@ -27,9 +27,9 @@ use crate::trust::{Trust, bad, read};
 pub struct SignedCheckpoint {
     /// Size and root of the history.
     pub checkpoint: Checkpoint,
-    /// The same with its signatures.
+    /// The checkpoint as a signed note.
     pub note: Note,
-    /// The key of the log.
+    /// The log key that verified the note.
     pub key: VerifierKey,
 }
 
@@ -44,17 +44,19 @@ impl Trust {
     /// Checks that the key of the log signed a note.
     pub(crate) fn check_note(&self, signed: &Signed) -> Result<(Note, VerifierKey), Refusal> {
         let key = self.check_log_key(&signed.certificate)?;
-        let note: Note = signed.note.parse().map_err(|error| bad(format!("answers with no signed note: {error}")))?;
+        let note: Note =
+            signed.note.parse().map_err(|error| bad(format!("answers with an invalid signed note: {error}")))?;
         match note.signed_by(&key) {
             Some(_) => Ok((note, key)),
-            None => Err(bad("answers with a note that the key of the log did not sign")),
+            None => Err(bad("answers with a note that the log key did not sign")),
         }
     }
 
-    /// The same for a checkpoint.
+    /// Checks that the log key signed a note, and that the note is a checkpoint of this cluster's log.
     pub(crate) fn check_checkpoint(&self, signed: &Signed) -> Result<SignedCheckpoint, Refusal> {
         let (note, key) = self.check_note(signed)?;
-        let checkpoint: Checkpoint = note.text.parse().map_err(|error| bad(format!("signs no checkpoint: {error}")))?;
+        let checkpoint: Checkpoint =
+            note.text.parse().map_err(|error| bad(format!("returned a note that is not a checkpoint: {error}")))?;
         if checkpoint.origin == origin(&self.cluster()) {
             Ok(SignedCheckpoint { checkpoint, note, key })
         } else {
@@ -65,7 +67,8 @@ impl Trust {
 
 /// # The audit log
 impl Client {
-    /// Makes the key that signs the history. Its threshold is the least that it may have, or a higher one that the options name.
+    /// Creates the log key, which signs the history. Its threshold is the lowest allowed, unless the options name a
+    /// higher one.
     ///
     /// # Errors
     /// As [`Client::create_key`]: `already_exists` when there is one.
@@ -105,15 +108,15 @@ impl Client {
         answer.map_err(|refusal| Error::from(refusal).of_request(prepared.id))
     }
 
-    /// A page of records of the history, as a node shows them. [`Client::prove`] proves one of them.
+    /// A page of records of the history, according to one node. [`Client::prove`] proves one of them.
     ///
     /// # Errors
-    /// `not_found` for a name that does not exist, and what the table has for reads.
+    /// `not_found` for a name that does not exist, and the [general errors](Client#the-error-table) of a read.
     pub async fn audit_log(&self, page: Page, filter: &Filter) -> Result<LogPage, Error> {
         self.ask_audit(Question::Log { page, filter: filter.clone() }, Ok).await
     }
 
-    /// A page of the usage log of one node: who asked it for shares of which key, and what it decided.
+    /// A page of one node's usage log: who asked it to use which key, and what it decided.
     ///
     /// # Errors
     /// `not_found` without such a node or an endpoint of it, `unreachable` if an endpoint that may be its own is down,
@@ -125,11 +128,11 @@ impl Client {
         self.ask_audit_at(&link, Question::Usage { page, filter: filter.clone() }).await
     }
 
-    /// The newest checkpoint, with the proof that it continues an older one.
+    /// The newest checkpoint, with a consistency proof from the older checkpoint `since`.
     ///
     /// # Errors
-    /// `not_found` while the log has no key, `bad_certificate` when it does not continue the older one, and what the table has
-    /// for reads.
+    /// `not_found` while the log has no key, `bad_certificate` when it does not continue the older one, and the
+    /// [general errors](Client#the-error-table) of a read.
     pub async fn checkpoint(&self, since: Option<&Checkpoint>) -> Result<(SignedCheckpoint, ConsistencyFile), Error> {
         self.checkpoint_from(since.map_or(0, |since| since.size), since).await
     }
@@ -153,7 +156,7 @@ impl Client {
             let file = ConsistencyFile { old, path: answer.path, checkpoint: signed.note.clone() };
             match since {
                 Some(since) if !file.continues(since, &signed.checkpoint) => {
-                    Err(bad("shows a history that does not continue the one that was seen before"))
+                    Err(bad("returned a history that does not extend the one seen earlier"))
                 }
                 _ => Ok((signed, file)),
             }
@@ -161,10 +164,11 @@ impl Client {
         self.ask_audit(Question::Checkpoint { since: old }, check).await
     }
 
-    /// A proof that an entry is in the history, checked.
+    /// Fetches and verifies the inclusion proof of an entry.
     ///
     /// # Errors
-    /// `not_found` without such an entry or while the log has no key, and what the table has for reads.
+    /// `not_found` without such an entry or while the log has no key, and the [general errors](Client#the-error-table)
+    /// of a read.
     pub async fn prove(&self, target: Target) -> Result<(InclusionFile, VerifierKey), Error> {
         let check = |answer: ProofAnswer| {
             let ProofAnswer { proven, signed } = answer;
@@ -177,23 +181,23 @@ impl Client {
             if is_meant && proven.is_in(&checkpoint) {
                 Ok((InclusionFile { proven, checkpoint: note }, key))
             } else {
-                Err(bad("answers with a proof of something else, or with none"))
+                Err(bad("answers with no proof, or with a proof of another entry"))
             }
         };
         self.ask_audit(Question::Prove(target), check).await
     }
 
-    /// Entries in a row from an index on, each with its path under a checkpoint, all of them checked.
+    /// Fetches consecutive entries from an index on, and verifies the inclusion proof of each under a checkpoint.
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn export(&self, under: &Checkpoint, from: u64, limit: u32) -> Result<ExportPage, Error> {
         let check = |page: ExportPage| {
             let in_row = (from..).zip(&page.leaves).all(|(index, leaf)| leaf.index == index && leaf.is_in(under));
             if in_row && page.names.len() == page.leaves.len() && !page.leaves.is_empty() {
                 Ok(page)
             } else {
-                Err(bad("answers with entries that are not those of the checkpoint"))
+                Err(bad("answers with entries that do not match the checkpoint"))
             }
         };
         let page = Page { from, down: false, limit };

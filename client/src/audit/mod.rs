@@ -1,7 +1,7 @@
 //! The audit log: what was done in the cluster, and proofs of it that need no cluster (`docs/spec/audit.md`).
 //!
 //! - Calls of [`Client`](crate::Client): the log key, records, events, checkpoints and proofs. What a node shows as proved was
-//!   checked here; a page of records is its word.
+//!   checked here; a page of records is one node's claim.
 //! - [`archive`]: archives of a node's usage log, and trimming it.
 //! - [`offline`]: files with proofs, verified with the key of the log alone.
 //! - [`revocations`]: the signed list of revoked key versions.

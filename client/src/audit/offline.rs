@@ -16,22 +16,22 @@ use crate::base::error::Error;
 /// The first line of an export.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ExportHead {
-    /// The checkpoint that all lines are under, as a note.
+    /// The checkpoint under which all lines are proved, as a signed note.
     pub checkpoint: String,
 }
 
-/// An exported line: a leaf, and what is said of it.
+/// A line of an export: a leaf with its proof, and a readable description.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ExportedLeaf {
     /// The leaf with its record and its path, in its canonical form and Base64.
     pub proven: String,
-    /// The record in words, which prove nothing.
+    /// The record in readable form, which proves nothing.
     #[serde(flatten)]
     pub words: Map<String, Value>,
 }
 
 impl ExportedLeaf {
-    /// Of a leaf, without words.
+    /// The line for a leaf, without a description.
     #[must_use]
     pub fn new(proven: &Proven) -> Self {
         Self { proven: STANDARD.encode(encode(proven)), words: Map::new() }
@@ -48,42 +48,42 @@ fn failed(message: impl Into<String>) -> Error {
     Error::new(ErrorCode::VerificationFailed, message)
 }
 
-/// What files proved together.
+/// Verifies audit files offline, and accumulates what they prove together.
 #[derive(Debug)]
 pub struct Verifier {
     key: VerifierKey,
     /// Checkpoints by size.
     checkpoints: BTreeMap<u64, Checkpoint>,
-    /// Proofs that one continues another, not looked at yet.
+    /// The consistency proofs that are not checked yet.
     proofs: Vec<ConsistencyFile>,
     /// Leaves that are in the history, by index.
     pub leaves: BTreeMap<u64, Proven>,
-    /// What exports say of them in words.
+    /// The exports' readable descriptions of the leaves, by index.
     pub words: BTreeMap<u64, Map<String, Value>>,
 }
 
-/// How the checkpoints in the files belong together.
+/// How the checkpoints in the verified files relate to each other.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct History {
-    /// Their sizes.
+    /// The sizes of the checkpoints.
     pub sizes: Vec<u64>,
-    /// Pairs of which the files prove that the second continues the first.
+    /// The pairs of sizes for which the files prove that the second checkpoint extends the first.
     pub continued: Vec<(u64, u64)>,
-    /// Pairs of neighbours of which they do not.
+    /// The pairs of adjacent sizes for which the files have no consistency proof.
     pub unproved: Vec<(u64, u64)>,
 }
 
 impl Verifier {
-    /// With the key of the log.
+    /// Creates a verifier that trusts this log key.
     #[must_use]
     pub fn new(key: VerifierKey) -> Self {
         Self { key, checkpoints: BTreeMap::new(), proofs: Vec::new(), leaves: BTreeMap::new(), words: BTreeMap::new() }
     }
 
-    /// Takes the text of a file: a proof of either kind, a checkpoint, or an export.
+    /// Verifies the text of a file: an inclusion or consistency proof, a checkpoint, or an export.
     ///
     /// # Errors
-    /// `verification_failed` with what does not hold, `invalid_argument` for a text that is none of these.
+    /// `verification_failed`, naming the check that failed, `invalid_argument` for a text that is none of these.
     pub fn take(&mut self, text: &str) -> Result<(), Error> {
         if is_export(text) {
             return self.take_export(text);
@@ -145,7 +145,7 @@ impl Verifier {
             return Ok(checkpoint);
         }
         let size = checkpoint.size;
-        Err(failed(format!("two histories: the log signed two different checkpoints of size {size}"))
+        Err(failed(format!("the history has forked: the log key signed two different checkpoints of size {size}"))
             .with_hint("keep both files: together they prove that the holders of the log key lied"))
     }
 
@@ -158,7 +158,7 @@ impl Verifier {
         Ok(())
     }
 
-    /// How the checkpoints of all files belong together.
+    /// Checks the consistency proofs between the checkpoints of all files.
     ///
     /// # Errors
     /// `verification_failed` when a proof does not show that one continues another.
@@ -183,8 +183,8 @@ impl Verifier {
 
 fn parse<T: std::str::FromStr<Err = symbolon_protocol::wire::WireError>>(text: &str) -> Result<T, Error> {
     text.parse().map_err(|error| {
-        Error::new(ErrorCode::InvalidArgument, format!("no file of the audit log: {error}"))
-            .with_hint("proofs, checkpoints and exports are verified: what `symbolon audit` writes")
+        Error::new(ErrorCode::InvalidArgument, format!("this is not an audit log file: {error}"))
+            .with_hint("give a proof, a checkpoint or an export that `symbolon audit` wrote")
     })
 }
 

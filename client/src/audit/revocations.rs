@@ -18,7 +18,7 @@ const LATE_MS: u64 = 300_000;
 /// A revoked version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Revoked {
-    /// Its public key, hexadecimal.
+    /// The version's public key, in hexadecimal.
     pub public_key: String,
     /// When it was revoked, seconds since 1970.
     pub time_s: u64,
@@ -28,22 +28,22 @@ pub struct Revoked {
     pub version: KeyVersion,
     /// Name of the key.
     pub name: Name,
-    /// Why.
+    /// The reason for the revocation.
     pub reason: String,
 }
 
-/// The list, checked.
+/// A verified list of revoked key versions.
 #[derive(Debug, Clone)]
 pub struct Revocations {
-    /// How many entries of the history are in it.
+    /// The number of history entries that the list covers.
     pub size: u64,
     /// When it was signed, seconds since 1970.
     pub time_s: u64,
-    /// By key and version.
+    /// The revoked versions, ordered by key and version.
     pub revoked: Vec<Revoked>,
-    /// Under which key it was checked.
+    /// The log key that verified the list.
     pub key: VerifierKey,
-    /// As it stands in a file.
+    /// The signed list as the text of a file.
     pub file: String,
 }
 
@@ -52,10 +52,10 @@ fn wrong(what: &str) -> Error {
 }
 
 impl Revocations {
-    /// Checks a file.
+    /// Verifies the text of a revocation list under a log key.
     ///
     /// # Errors
-    /// `verification_failed` when the key did not sign it, or it is no such list.
+    /// `verification_failed` when the key did not sign it, or it is not a revocation list.
     pub fn verify(file: &str, key: &VerifierKey) -> Result<Self, Error> {
         // A reason may end with a blank, which is signed: blanks are dropped only if the list fails with them.
         Self::verify_exact(file, key)
@@ -68,10 +68,10 @@ impl Revocations {
         let (signatures, lines) = rest.split_once("\n\n").unwrap_or((rest.trim_end(), ""));
         let note: Note = format!("{text}\n\n{signatures}\n").parse().map_err(|_| wrong("it has no signed head"))?;
         if note.signed_by(key).is_none() {
-            return Err(wrong("the key of the log did not sign it"));
+            return Err(wrong("the log key did not sign it"));
         }
         let cluster: Option<ClusterId> = key.name.strip_prefix("symbolon/").and_then(|id| id.parse().ok());
-        let cluster = cluster.ok_or_else(|| wrong("the key is not that of a log"))?;
+        let cluster = cluster.ok_or_else(|| wrong("the key is not a log key"))?;
         let number = |line: usize| text.lines().nth(line).and_then(|line| line.parse::<u64>().ok());
         let (size, time_s) = number(1).zip(number(2)).ok_or_else(|| wrong("its head has no size and time"))?;
         if revocations_head(&cluster, size, time_s, lines) != note.text {
@@ -99,7 +99,7 @@ impl Client {
     /// The revocation list as of now, signed by the log key.
     ///
     /// # Errors
-    /// `not_found` while the log has no key, and what the table has for reads.
+    /// `not_found` while the log has no key, and the [general errors](Client#the-error-table) of a read.
     pub async fn revocations(&self) -> Result<Revocations, Error> {
         let check = |answer: RevocationsAnswer| {
             let (note, key) = self.trust().check_note(&answer.signed)?;
@@ -107,7 +107,7 @@ impl Client {
             let list = Revocations::verify(&file, &key).map_err(|error| bad(error.message()))?;
             if now_ms().abs_diff(list.time_s.saturating_mul(1_000)) > LATE_MS {
                 return Err(bad(
-                    "gives a revocation list that was not signed now, or the clock of this machine is wrong",
+                    "returned a revocation list that was not signed just now, or this machine's clock is wrong",
                 ));
             }
             Ok(list)

@@ -1,4 +1,4 @@
-//! Whether the stores of all nodes are still as the nodes wrote them: each reads its own, and what they signed is compared.
+//! Checks that no node's store was altered: each node scrubs its own, and the client compares what they signed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,14 +23,14 @@ const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a node gets to scrub its disk, unless the deadline of a call is longer.
 const SCRUB_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
-/// What was found out about one node.
+/// The result of examining one node's store.
 #[derive(Debug)]
 pub struct StoreReport {
     /// The node, or its endpoint when it could not be reached.
     pub node: String,
-    /// What is wrong with its store, and how many records it read; or why it does not say.
+    /// The findings about the store and the number of records read, or the node's error.
     pub result: Result<(Vec<Finding>, u64), Error>,
-    /// Records that it lacks and knows of: from an index up to before another.
+    /// The half-open ranges of indexes whose records the node knows that it lacks.
     pub gaps: Vec<(u64, u64)>,
 }
 
@@ -46,7 +46,7 @@ impl StoreReport {
     }
 }
 
-/// What the nodes signed and had ordered before they were asked again.
+/// What the nodes signed and had committed before they were asked again.
 #[derive(Debug, Default)]
 struct Evidence {
     newest: Option<Checkpoint>,
@@ -58,11 +58,11 @@ struct Evidence {
 
 /// # Examining stores
 impl Client {
-    /// Has every node examine its store, and compares the nodes with each other by what they signed. The largest logs take
-    /// minutes; each question has the deadline of a call.
+    /// Makes every node scrub its store, and compares the nodes by what they signed. The largest logs take minutes; the
+    /// client's deadline applies to each call to a node.
     ///
     /// # Errors
-    /// `invalid_argument` when the question cannot be signed for. What a node answers is in the list. A list without findings
+    /// `invalid_argument` if the request cannot be signed. What a node answers is in the list. A list without findings
     /// or errors is returned only if a node has confirmed the membership; otherwise the error says why none did.
     pub async fn examine_stores(&self) -> Result<Vec<StoreReport>, Error> {
         // Finds the cluster through the endpoints if all members that this client knows have left.

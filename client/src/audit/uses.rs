@@ -28,7 +28,7 @@ pub struct RecentUses {
 
 /// # Uses of keys
 impl Client {
-    /// Reads at most `pages` pages from the end of each node's usage log. Every record is the word of one node.
+    /// Reads at most `pages` pages from the end of each node's usage log. Each record is one node's unverified claim.
     ///
     /// # Errors
     /// As [`Client::usage_log`], if no node answers.
@@ -60,7 +60,7 @@ impl Client {
         Ok(RecentUses { lines, truncated_at_ms, unread })
     }
 
-    /// What the records of one node with these numbers were about. It is empty if the node predates release 0.3.0.
+    /// The details of one node's usage records with these numbers. Empty if the node predates release 0.3.0.
     #[doc(hidden)]
     pub async fn use_details(&self, node: &Name, numbers: Range<u64>) -> Result<BTreeMap<u64, UseDetails>, Error> {
         let link = self.link_to(node).await?;
@@ -80,7 +80,7 @@ impl Client {
     /// The sum of all nodes' counts of a key's uses, and the nodes that did not answer. Needs state version 3.
     ///
     /// # Errors
-    /// What the table has for reads, if no node answers.
+    /// The [general errors](Client#the-error-table) of a read, if no node answers.
     pub async fn usage_summary(&self, key: KeyId) -> Result<(UsageSummary, Vec<Name>), Error> {
         let nodes = self.current_node_names().await;
         let answers = join_all(nodes.iter().map(|node| self.summary_at(node, key))).await;

@@ -115,7 +115,7 @@ impl Client {
                 return Ok((read("snapshot", &encoded)?, origin, membership));
             }
         }
-        Err(bad("shows a snapshot that does not end").into())
+        Err(bad("keeps returning further pages of the snapshot").into())
     }
 
     /// The signatures of the first majority to answer, or each voter's refusal.

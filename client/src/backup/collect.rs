@@ -21,7 +21,7 @@ use crate::trust::bad;
 /// The dealings so far.
 pub(super) struct Collection {
     pub(super) backup: Digest,
-    /// That of the custodians.
+    /// The custodians' threshold.
     threshold: Threshold,
     /// How many holders should deal a version.
     wanted: fn(&CertificateCore) -> usize,
@@ -138,7 +138,7 @@ impl Client {
             };
             match ask.await.map(Unconfirmed::for_check) {
                 Ok(mut answer) if answer.len() == batch.len() => dealings.append(&mut answer),
-                Ok(_) => return (dealings, Some(bad("answers for other versions than it was asked for").into())),
+                Ok(_) => return (dealings, Some(bad("returned other key versions than those requested").into())),
                 Err(error) => return (dealings, Some(error)),
             }
             advance(batch.len());

@@ -43,7 +43,8 @@ pub struct BackupOptions {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct CreatedBackup {
-    /// It is good once every custodian has verified it. Its manifest lists the versions that too few holders dealt.
+    /// The backup, which is good once every custodian has verified it. Its manifest lists the versions that too few
+    /// holders dealt.
     pub archive: Archive,
     /// Why holders did not deal.
     pub failures: Vec<String>,
@@ -53,7 +54,8 @@ pub struct CreatedBackup {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct CreatedFile {
-    /// It is good once every custodian has verified it. Its manifest lists the versions that too few holders dealt.
+    /// The backup file, which is good once every custodian has verified it. Its manifest lists the versions that too
+    /// few holders dealt.
     pub file: BackupFile,
     /// Why holders did not deal.
     pub failures: Vec<String>,
@@ -129,12 +131,13 @@ impl<S: FileState> Attestable for FileSnapshot<S> {
 
 /// # Creating backups
 impl Client {
-    /// Has every included key dealt to the custodians. No share is readable on the way. From state version 4, the file has
-    /// every rule and lease of the cluster.
+    /// Creates a backup: the holders reshare every included key to the custodians, and no share is readable in transit.
+    /// From state version 4, the file has every rule and lease of the cluster.
     ///
     /// # Errors
-    /// `approval_needed` if included keys demand approvals: call again with [`BackupOptions::approved`]. `below_threshold` if
-    /// too many versions cannot be dealt, `no_quorum` if too few voters sign, and what the table has for ordered requests.
+    /// `approval_needed` if included keys demand approvals: call again with [`BackupOptions::approved`].
+    /// `below_threshold` if too many versions cannot be dealt, `no_quorum` if too few voters sign, and the
+    /// [general errors](Client#the-error-table) of a change.
     pub async fn create_backup_file(
         &self,
         options: &BackupOptions,
@@ -175,8 +178,8 @@ impl Client {
         excluded.extend(self.trust().membership().departed.keys());
         let backup = match options.approved {
             Some(proposal) => proposal,
-            None if options.unattended => self.order_command(BackupCommand::BeginUnattended).await?,
-            None => self.order_command(BackupCommand::Begin).await?,
+            None if options.unattended => self.commit_command(BackupCommand::BeginUnattended).await?,
+            None => self.commit_command(BackupCommand::Begin).await?,
         };
         let down = self.unreachable_members().await?;
         let mut collection = Collection::new(backup, custody.threshold, |core| core.threshold.get());
@@ -236,7 +239,7 @@ impl Client {
             match next {
                 None => return Ok(()),
                 Some(_) if next > after => after = next,
-                Some(_) => return Err(bad("shows a list of certificates that does not advance").into()),
+                Some(_) => return Err(bad("returned a page of certificates that does not advance the list").into()),
             }
         }
     }
@@ -244,15 +247,16 @@ impl Client {
     /// Records a custodian's receipt. A backup is good once it has those of all its custodians.
     ///
     /// # Errors
-    /// `bad_signature`, `not_found` for a forgotten backup, and what the table has for ordered requests.
+    /// `bad_signature`, `not_found` for a forgotten backup, and the [general errors](Client#the-error-table) of a
+    /// change.
     pub async fn confirm_backup(&self, receipt: Receipt) -> Result<(), Error> {
-        self.order_command(BackupCommand::Confirm(receipt)).await.map(drop)
+        self.commit_command(BackupCommand::Confirm(receipt)).await.map(drop)
     }
 
     /// Records a batch of a custodian's receipt for a backup folder.
     #[doc(hidden)]
     pub async fn confirm_dealings(&self, receipt: DealingsReceipt) -> Result<(), Error> {
-        self.order_command(ServiceCommand::Confirm(receipt)).await.map(drop)
+        self.commit_command(ServiceCommand::Confirm(receipt)).await.map(drop)
     }
 }
 

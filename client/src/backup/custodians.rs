@@ -18,7 +18,8 @@ impl Client {
     /// approvals and the present delay.
     ///
     /// # Errors
-    /// `invalid_argument` for a threshold that does not fit, and what the table has for ordered requests.
+    /// `invalid_argument` for a threshold that does not fit, and the [general errors](Client#the-error-table) of a
+    /// change.
     pub async fn set_custodians(
         &self,
         threshold: usize,
@@ -35,17 +36,17 @@ impl Client {
         custody.custodians.sort();
         custody.check()?;
         for custodian in custodians {
-            self.order_command(BackupCommand::Register(custodian.clone())).await?;
+            self.commit_command(BackupCommand::Register(custodian.clone())).await?;
         }
-        self.order_command(BackupCommand::SetCustodians(custody)).await.map(drop)
+        self.commit_command(BackupCommand::SetCustodians(custody)).await.map(drop)
     }
 
-    /// Cancels a change of custodians during its delay. Every administrator may.
+    /// Cancels a change of custodians during its delay. Any administrator may do so.
     ///
     /// # Errors
-    /// `wrong_state` if none is pending, and what the table has for ordered requests.
+    /// `wrong_state` if none is pending, and the [general errors](Client#the-error-table) of a change.
     pub async fn cancel_custodians(&self) -> Result<(), Error> {
-        self.order_command(BackupCommand::CancelCustodians).await.map(drop)
+        self.commit_command(BackupCommand::CancelCustodians).await.map(drop)
     }
 
     pub(super) async fn custody(&self) -> Result<Custody, Error> {

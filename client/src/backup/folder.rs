@@ -34,18 +34,18 @@ const DIGEST_DIGITS: usize = 16;
 #[derive(Debug)]
 pub struct Folder {
     root: PathBuf,
-    /// Held by the service.
+    /// The folder's lock, if a backup service has opened it.
     lock: Option<File>,
 }
 
 /// A full snapshot or a part, as its name describes it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StatePath {
-    /// The entry up to which it holds the state.
+    /// The log index up to which the file holds the state.
     pub index: u64,
-    /// Whether it is a full snapshot.
+    /// Whether the file is a full snapshot.
     pub is_full: bool,
-    /// Its path.
+    /// The file's path.
     pub path: PathBuf,
 }
 
@@ -58,7 +58,7 @@ impl StatePath {
         let file: StateFile = read(&self.path)?;
         file.verify().map_err(|refusal| in_file(&self.path, refusal))?;
         if (file.manifest.origin.cluster, file.manifest.origin.index) != (cluster, self.index) {
-            let message = format!("{} is of another cluster or entry", self.path.display());
+            let message = format!("{} belongs to another cluster or log entry", self.path.display());
             return Err(Error::new(ErrorCode::VerificationFailed, message));
         }
         Ok(file)
@@ -160,12 +160,12 @@ impl Folder {
     pub(super) fn check_open(&self) -> Result<(), Error> {
         let marker = self.root.join(ROLLED_BACK);
         if marker.exists() {
-            return Err(rolled_back(format!("{} marks this folder as one of another history", marker.display())));
+            return Err(rolled_back(format!("{} shows that this folder belongs to another history", marker.display())));
         }
         Ok(())
     }
 
-    /// Its path.
+    /// The folder's path.
     #[must_use]
     pub fn root(&self) -> &Path {
         &self.root
@@ -238,7 +238,7 @@ impl Folder {
             };
             chain = Some(extended.map_err(|refusal| in_file(&path, refusal).with_hint(hint))?);
         }
-        chain.ok_or_else(|| Error::new(ErrorCode::Internal, "a chain has no file"))
+        chain.ok_or_else(|| Error::new(ErrorCode::Internal, "the backup folder has no snapshot file"))
     }
 
     /// Stores a full snapshot or a part. Returns its path and size.
@@ -278,7 +278,7 @@ impl Folder {
     }
 }
 
-/// A refusal that is about a file.
+/// Turns a refusal into an error that names the file.
 #[must_use]
 pub fn in_file(path: &Path, refusal: Refusal) -> Error {
     Refusal { message: format!("{}: {}", path.display(), refusal.message), ..refusal }.into()

@@ -89,7 +89,7 @@ enum Dealings {
 
 /// The dealings of a handover whose signature is valid.
 pub(super) struct Verified {
-    /// Its dealer and its file.
+    /// Names the handover's dealer and file in messages.
     pub(super) label: String,
     dealings: Dealings,
 }

@@ -58,7 +58,7 @@ impl std::fmt::Display for Missing {
     }
 }
 
-/// What an import did. The import has ended unless versions are missing.
+/// The result of importing handovers. The import has ended unless versions are missing.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Imported {
@@ -68,7 +68,7 @@ pub struct Imported {
     pub missing: Vec<Missing>,
     /// What the evidence changed in the snapshot.
     pub updates: Vec<String>,
-    /// Dealers that were left out, and other things to know.
+    /// Warnings, such as about dealers that were left out.
     pub warnings: Vec<String>,
     /// The versions of secrets whose key version is not restored. They stay listed, and cannot be read.
     pub unreadable_secrets: Vec<SecretId>,
@@ -318,11 +318,11 @@ impl Client {
                 number: *number,
                 bytes: piece.to_vec().into(),
             };
-            try_join_all(batch.iter().map(|piece| self.order_command(upload(piece)))).await?;
+            try_join_all(batch.iter().map(|piece| self.commit_command(upload(piece)))).await?;
             chunks = batch.last().map_or(chunks, |(number, _)| number + 1);
             progress("uploading", chunks as usize, pieces.len());
         }
-        self.order_command(match supplement.is_empty() {
+        self.commit_command(match supplement.is_empty() {
             true => RestoreCommand::Load { origin, snapshot: digest, chunks },
             false => RestoreCommand::LoadSupplemented { origin, snapshot: digest, chunks },
         })
@@ -378,14 +378,14 @@ impl Client {
                 _ => {
                     return Err(Error::new(
                         ErrorCode::VerificationFailed,
-                        format!("the dealings of {what} do not fit together"),
+                        format!("the dealings of {what} are inconsistent"),
                     ));
                 }
             }
         }
         let activate = |(core, ready): (CertificateCore, _)| async move {
             let key = core.key;
-            self.order(self.prepare(RestoreCommand::Activate { core, ready })?, Some(key), None).await
+            self.commit(self.prepare(RestoreCommand::Activate { core, ready })?, Some(key), None).await
         };
         try_join_all(activations.into_iter().map(activate)).await?;
         Ok(accused)

@@ -36,15 +36,16 @@ impl Client {
     /// Includes an existing key in backups, with its approvals and after a delay.
     ///
     /// # Errors
-    /// `wrong_state` without custodians, `already_exists`, and what the table has for ordered requests.
+    /// `wrong_state` without custodians, `already_exists`, and the [general errors](Client#the-error-table) of a
+    /// change.
     pub async fn include_in_backups(&self, key: &Name) -> Result<(), Error> {
         self.change_inclusion(key, BackupCommand::Include { custody: self.custody().await?.digest() }).await.map(drop)
     }
 
-    /// Cancels the inclusion of a key during its delay. Every administrator may.
+    /// Cancels the inclusion of a key during its delay. Any administrator may do so.
     ///
     /// # Errors
-    /// `wrong_state` if none is pending, and what the table has for ordered requests.
+    /// `wrong_state` if none is pending, and the [general errors](Client#the-error-table) of a change.
     pub async fn cancel_inclusion(&self, key: &Name) -> Result<(), Error> {
         self.change_inclusion(key, BackupCommand::CancelInclusion).await.map(drop)
     }
@@ -52,7 +53,7 @@ impl Client {
     /// Leaves a key out of later backups. Earlier ones still hold it.
     ///
     /// # Errors
-    /// `wrong_state` if it is not included, and what the table has for ordered requests.
+    /// `wrong_state` if it is not included, and the [general errors](Client#the-error-table) of a change.
     pub async fn exclude_from_backups(&self, key: &Name) -> Result<Option<Enforcement>, Error> {
         self.change_inclusion(key, BackupCommand::Exclude).await
     }
@@ -60,18 +61,18 @@ impl Client {
     /// Lets a key use its staged version although that has no backup.
     ///
     /// # Errors
-    /// `wrong_state` if it has none, and what the table has for ordered requests.
+    /// `wrong_state` if it has none, and the [general errors](Client#the-error-table) of a change.
     pub async fn promote_staged(&self, key: &Name) -> Result<(), Error> {
         let id = self.peek_key(key).await?.view.id;
-        self.order(self.prepare(ServiceCommand::Promote(key.clone()))?, Some(id), None).await?;
+        self.commit(self.prepare(ServiceCommand::Promote(key.clone()))?, Some(id), None).await?;
         self.key_cache().remove(key);
         Ok(())
     }
 
     async fn change_inclusion(&self, name: &Name, command: BackupCommand) -> Result<Option<Enforcement>, Error> {
         let key = Trust::certified_id(&self.show_key(name).await?)?;
-        self.order(self.prepare_for(command, key, VersionSelector::All)?, Some(key), None)
+        self.commit(self.prepare_for(command, key, VersionSelector::All)?, Some(key), None)
             .await
-            .map(|ordered| ordered.enforcement)
+            .map(|committed| committed.enforcement)
     }
 }

@@ -48,7 +48,7 @@ pub use self::status::{STATUS_KEYS, keys_without_backup};
 use crate::base::error::Error;
 use crate::transport::client::Client;
 
-/// Is told a step's name, and how many of its items are done and due.
+/// A progress callback, which gets a step's name and the numbers of its finished and total items.
 pub type Progress<'a> = &'a (dyn Fn(&'static str, usize, usize) + Send + Sync);
 
 const SPOILED: &str = "its shares cannot be reshared: import a new version";

@@ -19,7 +19,7 @@ use crate::transport::client::Client;
 /// Batches of keys that are confirmed at once.
 const PARALLEL: usize = 16;
 
-/// What an administrator confirms.
+/// What an administrator confirms at the end of a restore.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Confirmation {
@@ -33,10 +33,10 @@ pub struct Confirmation {
 
 /// # Restoring
 impl Client {
-    /// The restore into this cluster.
+    /// The status of the restore into this cluster.
     ///
     /// # Errors
-    /// `wrong_state` if none was begun, and what the table has for reads.
+    /// `wrong_state` if none was begun, and the [general errors](Client#the-error-table) of a read.
     pub async fn restore_status(&self) -> Result<RestoreView, Error> {
         self.show_restore().await?.ok_or_else(|| {
             Error::new(ErrorCode::WrongState, "no restore was begun in this cluster")
@@ -47,7 +47,7 @@ impl Client {
     /// What the restore into this cluster has left to do. `None` below state version 4.
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn restore_steps(&self) -> Result<Option<RestoreSteps>, Error> {
         match self.query_majority("steps of the restore", self.prepare(RestoreCommand::ShowSteps)?).await {
             Err(error) if error.code() == ErrorCode::InvalidArgument => Ok(None),
@@ -58,18 +58,19 @@ impl Client {
     /// Closes a step without doing it. For a [hold](RestoreStep::is_hold), that lifts it.
     ///
     /// # Errors
-    /// `not_found` unless the step is open, `wrong_state` if it keeps a withdrawn key or client out of an unfinished strict
-    /// restore, and what the table has for ordered requests.
+    /// `not_found` unless the step is open, `wrong_state` if it keeps a withdrawn key or client out of an unfinished
+    /// strict restore, and the [general errors](Client#the-error-table) of a change.
     pub async fn close_restore_step(&self, step: RestoreStep) -> Result<(), Error> {
-        self.order_command(RestoreCommand::CloseStep(step)).await.map(drop)
+        self.commit_command(RestoreCommand::CloseStep(step)).await.map(drop)
     }
 
     /// Confirms a key or client that a strict restore would leave out, because the old cluster withdrew it later.
     ///
     /// # Errors
-    /// `wrong_state` or `not_found` unless it awaits confirmation, and what the table has for ordered requests.
+    /// `wrong_state` or `not_found` unless it awaits confirmation, and the [general errors](Client#the-error-table) of
+    /// a change.
     pub async fn confirm_withdrawn(&self, subject: RevertedFor) -> Result<(), Error> {
-        self.order_command(RestoreCommand::ConfirmWithdrawn(subject)).await.map(drop)
+        self.commit_command(RestoreCommand::ConfirmWithdrawn(subject)).await.map(drop)
     }
 
     /// Opens a restore, unless one with these terms is open, and returns the invitation for its dealers.
@@ -80,8 +81,8 @@ impl Client {
         self.open_restore(terms, false).await
     }
 
-    /// Like [`Client::begin_restore`], for a restore that stays closed wherever it may lack a restriction. It needs state
-    /// version 4.
+    /// Like [`Client::begin_restore`], for a restore that refuses access wherever the backup may lack a restriction. It
+    /// needs state version 4.
     ///
     /// # Errors
     /// As [`Client::begin_restore`].
@@ -101,8 +102,8 @@ impl Client {
         // Asking again for the invitation of a strict restore leaves it strict.
         let restore = match open.filter(|_| was_strict || !is_strict) {
             Some(open) => open.id,
-            None if is_strict => self.order_command(RestoreCommand::BeginStrict(terms.clone())).await?,
-            None => self.order_command(RestoreCommand::Begin(terms.clone())).await?,
+            None if is_strict => self.commit_command(RestoreCommand::BeginStrict(terms.clone())).await?,
+            None => self.commit_command(RestoreCommand::Begin(terms.clone())).await?,
         };
         let keys = terms.roster.iter().map(|node| async move {
             let key = self.ask_holder(*node, RestoreCommand::OneTimeKey { restore }, Vec::new()).await?;
@@ -129,28 +130,28 @@ impl Client {
             .chain(clients.chunks(BATCH).map(|names| RestoreCommand::ConfirmClients(names.iter().cloned().collect())))
             .collect();
         for command in commands {
-            self.order_command(command).await?;
+            self.commit_command(command).await?;
         }
         for batches in keys.chunks(BATCH * PARALLEL) {
             let confirm =
-                |ids: &[KeyId]| self.order_command(RestoreCommand::ConfirmKeys(ids.iter().copied().collect()));
+                |ids: &[KeyId]| self.commit_command(RestoreCommand::ConfirmKeys(ids.iter().copied().collect()));
             try_join_all(batches.chunks(BATCH).map(confirm)).await?;
         }
-        self.order_command(RestoreCommand::Finish).await.map(drop)
+        self.commit_command(RestoreCommand::Finish).await.map(drop)
     }
 
     /// Ends the import, and gives up the versions that are missing.
     #[doc(hidden)]
     pub async fn end_import(&self) -> Result<(), Error> {
-        self.order_command(RestoreCommand::EndImport).await.map(drop)
+        self.commit_command(RestoreCommand::EndImport).await.map(drop)
     }
 
     /// Lets a new key take the name of one that the restore did not bring back.
     ///
     /// # Errors
-    /// `not_found` unless the name is reserved, and what the table has for ordered requests.
+    /// `not_found` unless the name is reserved, and the [general errors](Client#the-error-table) of a change.
     pub async fn release_lost_name(&self, name: &Name) -> Result<(), Error> {
-        self.order_command(RestoreCommand::ReleaseName(name.clone())).await.map(drop)
+        self.commit_command(RestoreCommand::ReleaseName(name.clone())).await.map(drop)
     }
 
     async fn show_restore(&self) -> Result<Option<RestoreView>, Error> {

@@ -22,7 +22,7 @@ pub struct BackupReach<'a> {
 }
 
 impl<'a> BackupReach<'a> {
-    /// Begins without any lookups.
+    /// Creates a checker with an empty cache.
     #[must_use]
     pub fn new(client: &'a Client) -> Self {
         Self { client, known: Mutex::default(), checked: Mutex::default(), may_have_service: OnceCell::new() }
@@ -32,7 +32,8 @@ impl<'a> BackupReach<'a> {
     /// backup file, or the key stays the same and was excluded on purpose.
     ///
     /// # Errors
-    /// `wrong_state` for such a move, `permission_denied` if this client cannot tell, and what the table has for reads.
+    /// `wrong_state` for such a move, `permission_denied` if this client cannot tell, and the
+    /// [general errors](Client#the-error-table) of a read.
     pub async fn check(&self, from: &Name, to: &Name, version: KeyVersion) -> Result<(), Error> {
         let source = self.backups(from).await?;
         if !source.was_backed_up || (from == to && source.exposure.is_excluded) {

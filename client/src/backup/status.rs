@@ -17,7 +17,7 @@ impl Client {
     /// Reading stops after about `limit` keys; [`Overview::next`] then says so.
     ///
     /// # Errors
-    /// `invalid_argument` before state version 2, and what the table has for reads.
+    /// `invalid_argument` before state version 2, and the [general errors](Client#the-error-table) of a read.
     pub async fn backups(&self, limit: usize) -> Result<Overview, Error> {
         let page = |after| async { self.show_backups(None, after).await.map(BackupStatus::from) };
         Ok(pages(limit, page).await?.overview)
@@ -39,7 +39,7 @@ impl Client {
         pages(limit, |after| self.show_backup_status(None, after)).await
     }
 
-    /// The same with one key, or none if this client cannot see it.
+    /// [`Client::backup_status`] with one key, or none if this client cannot see it.
     ///
     /// # Errors
     /// As [`Client::backups`].
@@ -66,7 +66,7 @@ impl Client {
     }
 }
 
-/// The keys that `symbolon status` and the console examine.
+/// The most keys that `symbolon status` and the console examine.
 #[doc(hidden)]
 pub const STATUS_KEYS: usize = 1_024;
 
@@ -90,7 +90,7 @@ async fn pages<F: Future<Output = Result<BackupStatus, Error>>>(
     while let Some(after) = all.overview.next.clone().filter(|_| all.overview.keys.len() < limit) {
         let BackupStatus { mut overview, mut exposures, .. } = page(Some(after.clone())).await?;
         if overview.next.as_ref().is_some_and(|next| *next <= after) {
-            return Err(bad("shows a list of keys that does not advance").into());
+            return Err(bad("returned a page of keys that does not advance the list").into());
         }
         all.overview.keys.append(&mut overview.keys);
         all.exposures.append(&mut exposures);

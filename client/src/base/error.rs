@@ -1,4 +1,4 @@
-//! The error of every call: a refusal, and what the caller needs to go on.
+//! The error type of every call: a code, a message, a hint and details.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,7 +24,7 @@ pub const WAITING: &str = "waiting";
 pub const UNJUSTIFIED: &str = "unjustified";
 
 const UNKNOWN_HINT: &str =
-    "the request may still take effect: look before you repeat it (`symbolon key show`, `client list`, `member list`)";
+    "the request may still take effect: check before you repeat it (`symbolon key show`, `client list`, `member list`)";
 const UPGRADE_HINT: &str = "install this release on every node, raise the state version, and repeat the command";
 const TOO_FEW_HINT: &str =
     "let this machine reach the other voters, at their own addresses or with --endpoints; see --require-majority";
@@ -32,7 +32,7 @@ const SUSPENDED_HINT: &str = "no role helps a suspended client: an administrator
     which may wait for approvals";
 const COMMITTED_HINT: &str = "the change stays in effect: do not repeat it before you have checked the current state";
 
-/// That the cluster keeps a request until others have approved it.
+/// The refusal which says that a request waits for approvals as `proposal`.
 pub(crate) fn waits(proposal: Digest) -> Refusal {
     let message = format!("this waits for approvals, as proposal {proposal}");
     Refusal::new(ErrorCode::ApprovalNeeded, message).with(PROPOSAL, Detail::Text(proposal.to_string()))
@@ -57,13 +57,13 @@ impl Error {
     pub fn file(verb: &str, path: &Path, error: &io::Error) -> Self {
         Self::new(ErrorCode::LocalFile, format!("cannot {verb} {}: {error}", show_path(path)))
     }
-    /// With a hint of its own in place of the one in the error table.
+    /// Replaces the error code's default hint.
     #[must_use]
     pub fn with_hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
     }
-    /// What waits for approvals, where that is why the call did not do what it was to do.
+    /// The digest of the proposal, if the call failed because it waits for approvals.
     #[must_use]
     pub fn proposal(&self) -> Option<Digest> {
         match self.details().get(PROPOSAL) {
@@ -89,17 +89,17 @@ impl Error {
         self.request = Some(id);
         self
     }
-    /// What went wrong.
+    /// The error's code, for programs to branch on.
     #[must_use]
     pub fn code(&self) -> ErrorCode {
         self.refusal.code
     }
-    /// What went wrong, in words.
+    /// The error's message, for people.
     #[must_use]
     pub fn message(&self) -> &str {
         &self.refusal.message
     }
-    /// What to do next.
+    /// A hint on what to do next.
     #[must_use]
     pub fn hint(&self) -> &str {
         match (Certainty::of(&self.refusal), &self.hint) {
@@ -122,16 +122,16 @@ impl Error {
     fn is_about_suspended_client(&self) -> bool {
         self.refusal.details.contains_key(SUSPENDED)
     }
-    /// Whether [`Error::hint`] is specific to this error, and not the error table's hint for its code.
+    /// Whether [`Error::hint`] is specific to this error, and not the default hint for its code.
     #[must_use]
     pub fn has_own_hint(&self) -> bool {
         self.hint.is_some() || self.may_take_effect()
     }
-    /// The same, to be put in this side's words.
+    /// The error's details, for rewriting on the client's side.
     pub(crate) fn details_mut(&mut self) -> &mut BTreeMap<String, Detail> {
         &mut self.refusal.details
     }
-    /// For scripts.
+    /// Machine-readable details of the error.
     #[must_use]
     pub fn details(&self) -> &BTreeMap<String, Detail> {
         &self.refusal.details
@@ -147,7 +147,8 @@ impl Error {
     pub fn may_take_effect(&self) -> bool {
         matches!(Certainty::of(&self.refusal), Some(Certainty::Unknown | Certainty::Committed))
     }
-    /// As the error of a step that followed the commit of `request`. No effect if [`Error::may_take_effect`] already.
+    /// Marks this as the error of a step after the commit of `request`. Does nothing if [`Error::may_take_effect`]
+    /// already.
     #[must_use]
     pub fn after_commit(self, request: RequestId) -> Self {
         if self.may_take_effect() {
@@ -176,7 +177,8 @@ impl From<Refusal> for Error {
         let error = Self { refusal, request: None, hint: None };
         match error.proposal() {
             Some(proposal) => error.with_hint(format!(
-                "whoever may approve it looks with `symbolon approval show {proposal}` and agrees with `symbolon approval approve {proposal}`"
+                "an approver reviews it with `symbolon approval show {proposal}` and approves it with `symbolon \
+                 approval approve {proposal}`"
             )),
             None => error,
         }

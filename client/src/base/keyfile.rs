@@ -24,7 +24,7 @@ use crate::base::directories::config_file;
 use crate::base::error::Error;
 pub use crate::base::key_form::unsupported_form;
 
-/// The first line.
+/// The first line of an identity file.
 pub const HEAD: &str = IDENTITY_HEADER;
 
 /// Writes a new file for an identity and one for its public key ([`public_path`]); neither may exist.
@@ -48,7 +48,7 @@ pub fn create(path: &Path, identity: &Identity) -> Result<(), Error> {
     output::create_new(&public, 0o644, line.as_bytes()).map_err(|error| not_created(&public, &error))
 }
 
-/// The file with the public key of the identity in `path`: its name with `.pub` behind it.
+/// The file with the public key of the identity in `path`: its name with `.pub` appended.
 #[must_use]
 pub fn public_path(path: &Path) -> PathBuf {
     let mut name = OsString::from(path);

@@ -25,7 +25,7 @@ pub fn companion_name(key: &Name) -> Result<Name, Error> {
 /// by these names, so they never change.
 ///
 /// # Errors
-/// `invalid_argument` if even that is no valid name.
+/// `invalid_argument` if the result is not a valid name.
 pub fn fit_name(text: &str) -> Result<Name, Error> {
     let shortened = |_| {
         let hash: String = hex::encode(Sha256::digest(text)).chars().take(HASH_DIGITS).collect();

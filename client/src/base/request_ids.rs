@@ -16,7 +16,7 @@ tokio::task_local! {
 /// Clones share what they collect. The default collects nothing, and allocates nothing.
 #[derive(Debug, Clone, Default)]
 pub struct RequestIds {
-    /// One for each caller. A batch works for several.
+    /// One set for each caller. A batched request adds its id to several.
     sets: Vec<Arc<Mutex<BTreeSet<RequestId>>>>,
 }
 
@@ -47,7 +47,7 @@ impl RequestIds {
         CURRENT.scope(self.clone(), work)
     }
 
-    /// What it has collected so far.
+    /// The request ids collected so far.
     #[must_use]
     pub fn collected(&self) -> BTreeSet<RequestId> {
         self.sets.iter().flat_map(|set| lock(set).clone()).collect()

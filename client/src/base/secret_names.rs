@@ -45,7 +45,8 @@ pub fn stored_path(prefix: &str, name: &str, position: Position) -> Result<Secre
         "it is not UTF-8, or has a character that is not printable".to_owned()
     } else if stored.len() > PATH_BYTES {
         format!(
-            "with its mount it takes {} bytes of at most {PATH_BYTES}, where a byte outside a-z A-Z 0-9 . _ - may take three",
+            "with its mount it has {} bytes, and the limit is {PATH_BYTES}; a byte outside a-z A-Z 0-9 . _ - may \
+             count as three",
             stored.len()
         )
     } else if let Ok(path) = SecretPath::new(&stored) {

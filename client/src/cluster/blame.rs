@@ -1,4 +1,4 @@
-//! What nodes can prove against each other, and whether that holds.
+//! Fetching and verifying the nodes' evidence of each other's misbehaviour.
 
 use symbolon_protocol::blame::Proofs;
 use symbolon_protocol::error::Refusal;
@@ -12,22 +12,22 @@ use crate::transport::link::Link;
 use crate::transport::link::rpc::ShowBlame;
 use crate::trust::{bad, read};
 
-/// What one node can prove against another.
+/// One node's evidence against another.
 #[derive(Debug)]
 pub struct Accusation {
-    /// The node that says so, or its endpoint when it could not be reached.
+    /// The accusing node, or its endpoint if it could not be reached.
     pub node: String,
-    /// Proofs that hold, or why there are none.
+    /// The verified proofs, or why there are none.
     pub result: Result<Proofs, Error>,
 }
 
 /// # Proofs against nodes
 impl Client {
-    /// What each node can prove against another: all endpoints, asked at the same time. A blame by its number, the newest without
-    /// one. What does not hold is an error of the node that shows it.
+    /// Asks all endpoints concurrently for their evidence against a node: the blame record with `number`, or the
+    /// newest. Evidence that does not verify is reported as an error of the node that returned it.
     ///
     /// # Errors
-    /// `invalid_argument` when the question cannot be signed for; what a node answers is in the list.
+    /// `invalid_argument` if the request cannot be signed; what a node answers is in the list.
     pub async fn show_blame(&self, accused: NodeId, number: Option<u64>) -> Result<Vec<Accusation>, Error> {
         let action = Action::ShowBlame { accused, number };
         let prepared = self.prepare(action)?;
@@ -46,10 +46,10 @@ impl Client {
         if proofs.accused == accused && self.holds(&proofs) {
             return Ok(proofs);
         }
-        Err(bad("shows proofs that prove nothing"))
+        Err(bad("returned evidence that does not verify"))
     }
 
-    /// Whether proofs hold, by the identities of the members as far as links led. Nobody is asked.
+    /// Verifies proofs offline, under the identities of the members that this client knows.
     #[must_use]
     pub fn holds(&self, proofs: &Proofs) -> bool {
         let followed = self.trust().followed();

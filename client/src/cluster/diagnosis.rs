@@ -19,7 +19,7 @@ use crate::trust::{bad, read};
 pub struct NodeExplanation {
     /// The node, or its endpoint when it could not be reached.
     pub node: String,
-    /// What its usage log says, or why it does not answer.
+    /// The node's usage records of the request, or why it did not answer.
     pub result: Result<Vec<ExplainView>, Error>,
 }
 
@@ -36,7 +36,7 @@ impl NodeExplanation {
 pub struct Examination {
     /// The node, or its endpoint when it could not be reached.
     pub node: String,
-    /// What it looked at, or why it does not answer.
+    /// The node's checks, or why it did not answer.
     pub result: Result<DoctorView, Error>,
 }
 
@@ -50,10 +50,10 @@ impl Examination {
 
 /// # Diagnosis
 impl Client {
-    /// What each node did for a request and why, from the usage logs of all endpoints, asked at the same time.
+    /// Asks all endpoints concurrently what they did for a request and why, according to their usage logs.
     ///
     /// # Errors
-    /// `invalid_argument` when the question cannot be signed for; what a node answers is in the list.
+    /// `invalid_argument` if the request cannot be signed; what a node answers is in the list.
     pub async fn explain(&self, request: RequestId) -> Result<Vec<NodeExplanation>, Error> {
         let prepared = self.prepare(Action::Explain { request })?;
         let links = self.links();
@@ -61,11 +61,11 @@ impl Client {
         Ok(futures::future::join_all(asked).await)
     }
 
-    /// What each node finds when it examines itself: all endpoints, one after the other, so that none disturbs another's
-    /// measurements. Each has the deadline of a call.
+    /// Makes each endpoint examine itself. They run in turn, so that none disturbs another's measurements, and the
+    /// client's deadline applies to each.
     ///
     /// # Errors
-    /// `invalid_argument` when the question cannot be signed for; what a node answers is in the list.
+    /// `invalid_argument` if the request cannot be signed; what a node answers is in the list.
     pub async fn doctor(&self) -> Result<Vec<Examination>, Error> {
         self.follow_at_all().await;
         let mut examined = Vec::new();
@@ -88,7 +88,7 @@ impl Client {
         let view: DoctorView = read("examination", &reply.view)?;
         let name = link.name(self.trust());
         if !view.is_within_limits() || self.node_name(view.node) != name {
-            return Err(bad(format!("{name} answers with an examination that cannot be its own")));
+            return Err(bad(format!("{name} answers with a diagnosis that is too large or is about another node")));
         }
         Ok(view)
     }

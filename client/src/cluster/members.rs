@@ -20,22 +20,22 @@ use crate::transport::client::Client;
 /// How a node that is replaced leaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Departure {
-    /// After its shares have moved to the new node.
+    /// The node leaves after its shares have moved to the new node.
     Drained,
-    /// At once, and its shares count as leaked.
+    /// The node leaves at once, and its shares count as leaked.
     Lost,
 }
 
-/// A change of the membership that was made.
+/// A committed membership change.
 #[derive(Debug, Clone)]
 pub struct MembershipChange {
-    /// Its version from now on.
+    /// The new membership version.
     pub version: u64,
     /// Index of the entry in the log.
     pub index: u64,
-    /// The request.
+    /// The id of the request.
     pub request_id: RequestId,
-    /// For a member that left: how far it is certain that nobody counts on it any more.
+    /// If a member left: how far its removal is enforced.
     pub enforcement: Option<Enforcement>,
 }
 
@@ -45,17 +45,18 @@ impl Client {
     /// set-ups with it.
     ///
     /// # Errors
-    /// `not_found`; `invalid_argument` below state version 3; and what the table has for ordered requests.
+    /// `not_found`; `invalid_argument` below state version 3; and the [general errors](Client#the-error-table) of a
+    /// change.
     pub async fn unban_member(&self, node: NodeId) -> Result<(), Error> {
-        self.order_command(symbolon_protocol::request::SigningCommand::LiftBans(node)).await.map(drop)
+        self.commit_command(symbolon_protocol::request::SigningCommand::LiftBans(node)).await.map(drop)
     }
 
-    /// Adds a member by its enrolment line, under a number that nobody ever had. The node then starts with the ticket
-    /// ([`Client::ticket`]).
+    /// Adds a member by its enrolment line, under a node number that was never used. The node then starts with the
+    /// ticket ([`Client::ticket`]).
     ///
     /// # Errors
-    /// `already_exists`, `invalid_argument`, `operation_running` while the change before is not through, and what the table has
-    /// for ordered requests.
+    /// `already_exists`, `invalid_argument`, `operation_running` while the previous change is running, and the
+    /// [general errors](Client#the-error-table) of a change.
     pub async fn add_member(
         &self,
         id: NodeId,
@@ -66,7 +67,7 @@ impl Client {
         self.change_membership(Action::AddMember { id, member, store: enrolment.store }).await
     }
 
-    /// Removes a member. With `lost` also one whose shares are needed: it will not come back to erase them.
+    /// Removes a member. With `lost`, it is removed even if its shares are needed, and is not expected to erase them.
     ///
     /// # Errors
     /// `still_needed` naming keys, `not_found`, `wrong_state` for the last voter, and as [`Client::add_member`].
@@ -74,7 +75,7 @@ impl Client {
         self.change_membership(Action::RemoveMember { id, lost }).await
     }
 
-    /// Puts a new member in the place of another, in one change: the number of voters stays.
+    /// Replaces a member with a new one in a single change, so that the number of voters stays the same.
     ///
     /// # Errors
     /// As [`Client::add_member`] and [`Client::remove_member`].
@@ -111,10 +112,10 @@ impl Client {
         let joined = self.members().members.get(&id).filter(|joined| joined.key == enrolment.member.key).cloned();
         let member = joined.unwrap_or_else(|| Member { role, ..enrolment.member.clone() });
         let replacement = Replacement { old, id, member, store: enrolment.store, lost: departure == Departure::Lost };
-        self.order_command(ApprovalCommand::PlanReplacement(replacement)).await.map(drop)
+        self.commit_command(ApprovalCommand::PlanReplacement(replacement)).await.map(drop)
     }
 
-    /// Gives a member other addresses.
+    /// Changes a member's addresses.
     ///
     /// # Errors
     /// `not_found`, `invalid_argument`, and as [`Client::add_member`].
@@ -127,7 +128,7 @@ impl Client {
     /// which can change the membership from then on. It does nothing for other clients, and resumes if it is repeated.
     ///
     /// # Errors
-    /// What the table has for ordered requests.
+    /// The [general errors](Client#the-error-table) of a change.
     pub async fn move_seats(&self, client: &ClientRecord) -> Result<(), Error> {
         let mut context = self.context().clone();
         context.insert(SEAT_ONLY.to_owned(), String::new());
@@ -146,18 +147,18 @@ impl Client {
     async fn change_membership(&self, action: Action) -> Result<MembershipChange, Error> {
         let prepared = self.prepare(action)?;
         let request_id = prepared.id;
-        let ordered = self.order(prepared, None, None).await?;
-        let Outcome::MembershipChanged { version, .. } = ordered.outcome else {
-            let message = format!("the membership was to change, the outcome is {:?}", ordered.outcome);
+        let committed = self.commit(prepared, None, None).await?;
+        let Outcome::MembershipChanged { version, .. } = committed.outcome else {
+            let message = format!("unexpected outcome of a membership change: {:?}", committed.outcome);
             return Err(Error::new(ErrorCode::Internal, message).of_request(request_id));
         };
-        Ok(MembershipChange { version, index: ordered.index, request_id, enforcement: ordered.enforcement })
+        Ok(MembershipChange { version, index: committed.index, request_id, enforcement: committed.enforcement })
     }
 
-    /// The ticket with which a new node starts: the links up to a version at least.
+    /// The join ticket of a new node: the chain of membership changes up to at least `version`.
     ///
     /// # Errors
-    /// `deadline_exceeded` when no node shows so many, and what the table has for reads.
+    /// `deadline_exceeded` when no node shows so many, and the [general errors](Client#the-error-table) of a read.
     pub async fn ticket(&self, version: u64) -> Result<JoinTicket, Error> {
         let begun = std::time::Instant::now();
         loop {
@@ -166,7 +167,7 @@ impl Client {
                 return Ok(JoinTicket::of(&followed));
             }
             if begun.elapsed() >= self.deadline() {
-                let message = format!("no node shows how the membership came to version {version}");
+                let message = format!("no node returned the chain of membership changes up to version {version}");
                 return Err(Error::new(ErrorCode::DeadlineExceeded, message));
             }
             self.list_members().await?;

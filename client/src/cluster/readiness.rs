@@ -23,7 +23,7 @@ use crate::transport::link::rpc::ShowStatus;
 
 /// How long a node may take to answer, including a new connection over a slow network.
 const TIMEOUT: Duration = Duration::from_secs(4);
-/// The same for a node that is known to be reachable, and whose answer only adds to another's.
+/// The timeout for a node that is known to be reachable, and whose answer only adds to another's.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The health of the cluster, as one node sees it. Nothing in it is proved.
@@ -32,7 +32,7 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct Health {
     /// The nodes, and the keys with the lowest margins.
     pub status: StatusView,
-    /// Whether that node knows its state to be current.
+    /// Whether the reporting node knows its state to be current.
     pub lease: LeaseView,
     /// The health conditions that hold, root causes first.
     pub problems: Vec<ProblemView>,
@@ -80,7 +80,7 @@ impl Client {
     /// The status and the problems that one node reports. Holders that refuse to use their shares do not count as usable.
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn health(&self) -> Result<Health, Error> {
         let mut answer = self.ask_status(false).await?;
         // A node that has left the cluster sees no leader.
@@ -114,7 +114,8 @@ impl Client {
         Ok(Health { status, lease, problems, has_stopped_keys })
     }
 
-    /// Counts no holder with a full usage log or disk as usable. Returns whether that leaves a key below its threshold.
+    /// Stops counting holders with a full usage log or disk as usable. Returns whether that leaves a key below its
+    /// threshold.
     ///
     /// # Errors
     /// As [`Client::full_nodes`].
@@ -124,8 +125,8 @@ impl Client {
         Ok(discount(status, &Vec::from_iter(full.iter().map(|(node, cause)| (*node, cause.code.as_str())))))
     }
 
-    /// The nodes that cannot sign because their usage log or disk is full, each by its own word. It asks the endpoints
-    /// that are reachable according to `status`.
+    /// The nodes that cannot sign because their usage log or disk is full, each according to itself. It asks the
+    /// endpoints that are reachable according to `status`.
     ///
     /// # Errors
     /// If the request cannot be signed. A node that refuses it or does not answer is left out.

@@ -13,7 +13,7 @@ impl Client {
     /// The enabled settings that this release knows.
     ///
     /// # Errors
-    /// `invalid_argument` below state version 3, and what the table has for reads.
+    /// `invalid_argument` below state version 3, and the [general errors](Client#the-error-table) of a read.
     pub async fn settings(&self) -> Result<BTreeSet<Setting>, Error> {
         let names: BTreeSet<String> = self.query_majority("settings", self.prepare(SettingsCommand::Show)?).await?;
         Ok(Setting::ALL.iter().copied().filter(|setting| names.contains(setting.name())).collect())
@@ -22,8 +22,8 @@ impl Client {
     /// Enables and disables settings, in one request.
     ///
     /// # Errors
-    /// `invalid_argument` below state version 3, and what the table has for ordered requests.
+    /// `invalid_argument` below state version 3, and the [general errors](Client#the-error-table) of a change.
     pub async fn change_settings(&self, enable: BTreeSet<Setting>, disable: BTreeSet<Setting>) -> Result<(), Error> {
-        self.order_command(SettingsCommand::Change { enable, disable }).await.map(drop)
+        self.commit_command(SettingsCommand::Change { enable, disable }).await.map(drop)
     }
 }

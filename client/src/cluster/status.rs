@@ -64,24 +64,24 @@ impl Client {
     /// The cluster as the asked node sees it. Nothing in it is proved.
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn status(&self) -> Result<StatusView, Error> {
         Ok(self.status_and_lease().await?.0)
     }
 
-    /// The same without any key: with many of them that spares the node much work.
+    /// Like [`Client::status`] without the keys, which is much cheaper for a node that has many.
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn node_status(&self) -> Result<StatusView, Error> {
         Ok(self.ask_status(true).await?.status)
     }
 
-    /// The same, and whether that node knows its state to be current. Nothing in it is proved but the equivocations
-    /// ([`symbolon_protocol::fresh::Equivocation::proves`]).
+    /// Like [`Client::status`], and also whether that node knows its state to be current. Nothing in it is proved but
+    /// the equivocations ([`symbolon_protocol::fresh::Equivocation::proves`]).
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn status_and_lease(&self) -> Result<(StatusView, LeaseView), Error> {
         self.ask_status(false).await.map(|report| (report.status, report.lease))
     }

@@ -52,19 +52,19 @@ pub struct HpkeOptions {
 }
 
 impl HpkeOptions {
-    /// With empty `info` and associated data.
+    /// Options with empty `info` and associated data.
     #[must_use]
     pub const fn new(aead: HpkeAead) -> Self {
         Self { aead, info: Vec::new(), aad: Vec::new() }
     }
 
-    /// With an `info`.
+    /// Sets the `info` of the key schedule.
     #[must_use]
     pub fn with_info(self, info: impl Into<Vec<u8>>) -> Self {
         Self { info: info.into(), ..self }
     }
 
-    /// With associated data.
+    /// Sets the associated data.
     #[must_use]
     pub fn with_aad(self, aad: impl Into<Vec<u8>>) -> Self {
         Self { aad: aad.into(), ..self }
@@ -127,8 +127,10 @@ impl Client {
         if error.code() != ErrorCode::WrongState {
             return Err(error);
         }
-        Err(error
-            .with_hint("no open version fits: the data is under that closed one, for another recipient, or altered"))
+        Err(error.with_hint(
+            "no usable version decrypts it: the data is under the closed version named above, is for another \
+                 recipient, or was altered",
+        ))
     }
 
     async fn try_version<T>(
@@ -149,7 +151,7 @@ impl Client {
             let core = &evaluated.certified.core;
             let recipient = symbolon_protocol::evaluate::x25519_public_key(&core.public_key);
             let Some(recipient) = recipient.as_ref().filter(|_| core.name == key.view.name) else {
-                return Err(bad(format!("shows another key as `{}`", key.view.name)).into());
+                return Err(bad(format!("returned another key under the name `{}`", key.view.name)).into());
             };
             let opened = senders.iter().zip(&evaluated.outputs).enumerate().find_map(|(index, (sender, shared))| {
                 open(batch * MESSAGES_PER_REQUEST + index, &Exchange { sender, recipient, shared: shared.expose() })

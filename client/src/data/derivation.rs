@@ -13,13 +13,13 @@ use zeroize::Zeroizing;
 use crate::base::error::Error;
 use crate::transport::client::Client;
 
-/// Which key is derived.
+/// The options of [`Client::derive`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DeriveOptions {
-    /// By default the active one. Name it to get the same key after a rotation.
+    /// The key version; by default the active one. Name it to get the same key after a rotation.
     pub version: Option<KeyVersion>,
-    /// 16 to 1,024 bytes; 32 by default. Keys of different lengths are unrelated.
+    /// The length: 16 to 1,024 bytes; 32 by default. Keys of different lengths are unrelated.
     pub length: usize,
 }
 
@@ -30,13 +30,13 @@ impl Default for DeriveOptions {
 }
 
 impl DeriveOptions {
-    /// With a key version.
+    /// Sets the key version.
     #[must_use]
     pub const fn with_version(self, version: KeyVersion) -> Self {
         Self { version: Some(version), ..self }
     }
 
-    /// With a length in bytes.
+    /// Sets the length in bytes.
     #[must_use]
     pub const fn with_length(self, length: usize) -> Self {
         Self { length, ..self }
@@ -91,7 +91,10 @@ impl FromStr for Mac {
             })
         };
         parse().ok_or_else(|| {
-            Error::new(ErrorCode::InvalidArgument, "a MAC is `v`, its key version, `:` and 64 hexadecimal digits")
+            Error::new(
+                ErrorCode::InvalidArgument,
+                "a MAC must consist of `v`, its key version, `:` and 64 hexadecimal digits",
+            )
         })
     }
 }
@@ -101,7 +104,8 @@ impl Client {
     /// Derives the key for a path of 1 to 255 bytes. Policies and the usage log see the path.
     ///
     /// # Errors
-    /// `permission_denied`, `wrong_state`, `approval_needed` as in [`crate::encryption`], and what else the error table has.
+    /// `permission_denied`, `wrong_state`, `approval_needed` as in [`crate::encryption`], and the
+    /// [general errors](Client#the-error-table).
     pub async fn derive(&self, key: &Name, path: &str, options: DeriveOptions) -> Result<DerivedKey, Error> {
         derive::check_length(options.length)?;
         let operation = Operation::Derive { path: path.to_owned() };

@@ -1,4 +1,4 @@
-//! Authenticated encryption under a key that exists nowhere. Plaintexts never leave this process.
+//! Authenticated encryption under a key that exists only as shares. Plaintexts never leave this process.
 //!
 //! ```no_run
 //! use symbolon_client::encryption::{EncryptOptions, EncryptionContext};
@@ -39,20 +39,21 @@ pub const PLAINTEXT_BYTES: usize = 64 << 20;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct EncryptOptions {
-    /// Decryption must name the same. Policies and the usage log see it, so it must hold no secret.
+    /// The encryption context, which decryption must repeat. Policies and the usage log see it, so it must hold no
+    /// secret.
     pub context: EncryptionContext,
     /// Nobody can decrypt before this time, milliseconds since 1970.
     pub not_before_ms: Option<u64>,
 }
 
 impl EncryptOptions {
-    /// With an encryption context.
+    /// Sets the encryption context.
     #[must_use]
     pub fn with_context(self, context: EncryptionContext) -> Self {
         Self { context, ..self }
     }
 
-    /// With a time lock.
+    /// Sets a time lock, in milliseconds since 1970.
     #[must_use]
     pub fn with_not_before(self, not_before_ms: u64) -> Self {
         Self { not_before_ms: Some(not_before_ms), ..self }
@@ -71,13 +72,13 @@ impl EncryptOptions {
 pub struct Decrypted {
     /// The data.
     pub plaintext: Zeroizing<Vec<u8>>,
-    /// The key, by its certificate. A ciphertext names its own key: check it if only one is expected.
+    /// The key's name, according to its certificate. A ciphertext names its own key: check it if only one is expected.
     pub key: Name,
-    /// Its id.
+    /// The key's id.
     pub key_id: KeyId,
-    /// Its version.
+    /// The key version that decrypted.
     pub version: KeyVersion,
-    /// The request, as the usage logs have it.
+    /// The request id, as the usage logs record it.
     pub request_id: RequestId,
 }
 
@@ -93,7 +94,8 @@ impl Client {
     ///
     /// # Errors
     /// `permission_denied`, `wrong_state` for a key that is not active or has another purpose, `too_large` beyond
-    /// [`PLAINTEXT_BYTES`], and what else the error table has.
+    /// [`PLAINTEXT_BYTES`], and the
+    /// [general errors](Client#the-error-table).
     pub async fn encrypt(&self, key: &Name, plaintext: &[u8], options: &EncryptOptions) -> Result<Ciphertext, Error> {
         self.encrypt_batch(key, &[(plaintext, options)]).await?.pop().ok_or_else(no_result)
     }
@@ -135,7 +137,8 @@ impl Client {
     ///
     /// # Errors
     /// `verification_failed` if it was altered or has another context; `wrong_state` before its time lock, or if its version does
-    /// not decrypt; `permission_denied`; and what else the error table has.
+    /// not decrypt; `permission_denied`; and the
+    /// [general errors](Client#the-error-table).
     pub async fn decrypt(&self, ciphertext: &Ciphertext, context: &EncryptionContext) -> Result<Decrypted, Error> {
         self.decrypt_together(&[(ciphertext, context)]).await?.pop().ok_or_else(no_result)?
     }
@@ -185,8 +188,8 @@ impl Client {
         Ok(inputs.iter().zip(&evaluated.outputs).map(open).collect())
     }
 
-    /// Encrypts a ciphertext anew, under the active version of `to`, by default of its own key. It keeps its context and its time
-    /// lock. That takes the rights to decrypt and to encrypt, and so has to wait until the lock has opened.
+    /// Re-encrypts a ciphertext, under the active version of `to`, by default of its own key. It keeps its context and
+    /// its time lock. This decrypts and encrypts, so it needs both rights, and fails until the time lock has expired.
     ///
     /// # Errors
     /// As [`Client::decrypt`] and [`Client::encrypt`].
@@ -212,5 +215,5 @@ impl VerifiedKey {
 }
 
 fn no_result() -> Error {
-    Error::new(ErrorCode::Internal, "an input has no result")
+    Error::new(ErrorCode::Internal, "the reply lacks the result for an input")
 }

@@ -43,7 +43,7 @@ impl Evaluated {
 
     /// The output of an operation with one item.
     pub(crate) fn only(&self) -> Result<&Output, Error> {
-        self.outputs.first().ok_or_else(|| Error::new(ErrorCode::Internal, "an evaluation has no output"))
+        self.outputs.first().ok_or_else(|| Error::new(ErrorCode::Internal, "the reply contains no result"))
     }
 }
 
@@ -115,7 +115,7 @@ fn version_in(error: &Error) -> Option<KeyVersion> {
 struct Exchange<'a> {
     client: &'a Client,
     session: &'a Arc<Session>,
-    /// The keys for its replies, if it can go in an envelope.
+    /// The keys for the request's replies, if it can go in an envelope.
     recipient: Option<Arc<Recipient>>,
     signed: SignedRequest,
     items: Vec<Bytes>,
@@ -127,7 +127,7 @@ struct Exchange<'a> {
 
 /// How a request is put to one coordinator.
 struct Terms {
-    /// None if it goes alone.
+    /// The keys for the reply; `None` if the request is sent without an envelope.
     recipient: Option<Arc<Recipient>>,
     excluded: BTreeSet<NodeId>,
     asks_everyone: bool,
@@ -172,12 +172,12 @@ impl Rpc for Exchange<'_> {
                 Ok(Checked::Invalid(invalid)) => {
                     let excluded = &mut terms.excluded;
                     if excluded.len() >= symbolon_protocol::limits::ROSTER_NODES || !excluded.insert(invalid.node) {
-                        return Ok(Err(bad("keeps giving contributions that are invalid")));
+                        return Ok(Err(bad("keeps returning invalid contributions")));
                     }
                     self.report(link, invalid);
                 }
                 Ok(Checked::Disputed) if !terms.asks_everyone => terms.asks_everyone = true,
-                Ok(Checked::Disputed) => return Ok(Err(bad("gives PRF values on which too few holders agree"))),
+                Ok(Checked::Disputed) => return Ok(Err(bad("returned PRF values on which too few holders agree"))),
                 Err(refusal) => return Ok(Err(refusal)),
             }
         }
@@ -242,7 +242,7 @@ impl Exchange<'_> {
                 (certified, outputs)
             }
         };
-        let outputs = outputs.map_err(|_| bad("gives contributions that do not make up the key"))?;
+        let outputs = outputs.map_err(|_| bad("returned contributions that do not combine to the key"))?;
         self.client.trust().note_served(&self.key, certified.core.version);
         Ok(Checked::Proved(Evaluated { certified, outputs, request_id: self.request.0 }))
     }
@@ -250,7 +250,7 @@ impl Exchange<'_> {
     /// The certificate under which a reply is judged: the one in it, or the one that was known.
     fn certified(&self, used: Option<KeyVersion>, certificate: &[u8]) -> Result<Arc<Certified>, Refusal> {
         let version = used.filter(|used| self.version.is_none_or(|asked| asked == *used));
-        let version = version.ok_or_else(|| bad("answers for another version of the key"))?;
+        let version = version.ok_or_else(|| bad("answered for another version of the key"))?;
         let trust = self.client.trust();
         // New data must not go under a version that is known to be replaced: it may have been replaced for a reason.
         if let Some(newest) =

@@ -25,13 +25,14 @@ use crate::keys::lifecycle::deletion;
 use crate::transport::client::Client;
 use crate::trust::VerifiedKey;
 
-/// What to move, and where.
+/// Selects what to rewrap, and under which key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RewrapOptions {
-    /// Move only what is under this key. Files for an `agree` key are found only so, and each takes a decryption.
+    /// Rewrap only what is under this key. Files for an `agree` key are found only this way, and each costs a
+    /// decryption.
     pub from: Option<Name>,
-    /// The key to move to; by default each stays with its own.
+    /// The target key; by default, each item's own key.
     pub to: Option<Name>,
     /// Refuse any other context.
     pub context: Option<EncryptionContext>,
@@ -49,13 +50,13 @@ pub struct Place {
     pub version: KeyVersion,
 }
 
-/// Where one wrapped key was, and where it goes.
+/// The old and the new key version of one wrapped key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Move {
-    /// Where it was.
+    /// The version that it was wrapped under.
     pub from: Place,
-    /// None if it is up to date.
+    /// The version that it moves to; `None` if it is up to date.
     pub to: Option<Place>,
 }
 
@@ -63,7 +64,7 @@ pub struct Move {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Rewrapped<T> {
-    /// One for each wrapped key that was selected; empty if none was.
+    /// One move for each wrapped key that was selected; empty if none was.
     pub moves: Vec<Move>,
     /// What to store in place of the old; none if nothing moves, and in a dry run.
     pub replacement: Option<T>,
@@ -134,9 +135,9 @@ impl Client {
         Ok(Rewrapped { moves, replacement })
     }
 
-    /// Draws a new key for a file, for [`EncryptedFile::reencrypt`](crate::file::EncryptedFile::reencrypt), so that no old header opens
-    /// it. A header does not show whether its file key was rewrapped before, so a selected file is never up to date. Every stanza must
-    /// open, and moves to the newest version of its key.
+    /// Generates a new key for a file, for [`EncryptedFile::reencrypt`](crate::file::EncryptedFile::reencrypt), so that
+    /// no old header opens it. A header does not show whether its file key was rewrapped before, so a selected file is
+    /// never up to date. Every stanza must open, and moves to the newest version of its key.
     ///
     /// # Errors
     /// As [`Client::rewrap_file`]; `invalid_argument` if the file has a recipient outside the cluster, who would lose access.

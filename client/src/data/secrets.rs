@@ -72,19 +72,19 @@ impl Default for PutOptions {
 }
 
 impl PutOptions {
-    /// With a key.
+    /// Sets the key that protects the new version.
     #[must_use]
     pub fn with_key(self, key: Name) -> Self {
         Self { key: Some(key), ..self }
     }
 
-    /// With a grace period.
+    /// Sets the grace period of the replaced version.
     #[must_use]
     pub fn with_grace(self, grace: Duration) -> Self {
         Self { grace, ..self }
     }
 
-    /// Only if this is the highest version so far.
+    /// Writes only if `version` is the highest version so far.
     #[must_use]
     pub fn with_if_latest(self, version: u32) -> Self {
         Self { if_latest: Some(version), ..self }
@@ -97,7 +97,7 @@ impl PutOptions {
 pub struct Secret {
     /// The bytes that were written.
     pub value: Zeroizing<Vec<u8>>,
-    /// Their version.
+    /// The version of the secret.
     pub version: u32,
 }
 
@@ -111,9 +111,9 @@ impl fmt::Debug for Secret {
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct SecretChange {
-    /// The version that it was about, if it was about one.
+    /// The version that was changed, if the change was to a single one.
     pub version: Option<u32>,
-    /// The request.
+    /// The id of the request.
     pub request_id: RequestId,
     /// For a change that ends access: how far that is enforced.
     pub enforcement: Option<Enforcement>,
@@ -124,8 +124,9 @@ impl Client {
     /// Writes the next version of a secret, of at most 24 KiB, and makes it current.
     ///
     /// # Errors
-    /// `too_large`; `not_found` without the key; `already_exists` if [`PutOptions::if_latest`] does not hold; `approval_needed` if
-    /// the write waits for approvals; and what the table has for ordered requests.
+    /// `too_large`; `not_found` without the key; `already_exists` if [`PutOptions::if_latest`] does not hold;
+    /// `approval_needed` if the write waits for approvals; and the [general errors](Client#the-error-table) of a
+    /// change.
     pub async fn put_secret(
         &self,
         path: &SecretPath,
@@ -223,12 +224,12 @@ impl Client {
     /// The secret at a path, if any, with its labels and rules. It needs state version 3.
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn secret_details(&self, path: &SecretPath) -> Result<SecretDetails, Error> {
         self.query_majority("secret", self.prepare(SecretCommand::ShowDetails(path.clone()))?).await
     }
 
-    /// [`Client::secret_details`] by one node's word, only to be shown in the reply to a write.
+    /// [`Client::secret_details`] according to one node, only to be shown in the reply to a write.
     #[doc(hidden)]
     pub async fn details_after_write(&self, path: &SecretPath) -> Result<SecretDetails, Error> {
         // Under a name of its own, so that every other `show secret` takes a majority.
@@ -240,7 +241,7 @@ impl Client {
     /// Sets or removes labels at a path, and replaces its rules if any are given. It needs state version 3.
     ///
     /// # Errors
-    /// `too_large`, and what the table has for ordered requests.
+    /// `too_large`, and the [general errors](Client#the-error-table) of a change.
     pub async fn change_secret_metadata(
         &self,
         path: &SecretPath,
@@ -255,7 +256,7 @@ impl Client {
     /// has neither. It returns `None` if the condition does not hold, and needs state version 4.
     ///
     /// # Errors
-    /// Those of that method.
+    /// As [`Client::change_secret_metadata`].
     pub async fn change_secret_metadata_if(
         &self,
         exists: bool,
@@ -273,18 +274,19 @@ impl Client {
     /// Reads a version of a secret, by default the current one. One that is past its grace period takes the right `read old secret`.
     ///
     /// # Errors
-    /// `not_found`, `permission_denied`, `approval_needed` as in [`crate::encryption`], and what else the error table has.
+    /// `not_found`, `permission_denied`, `approval_needed` as in [`crate::encryption`], and the
+    /// [general errors](Client#the-error-table).
     pub async fn get_secret(&self, path: &SecretPath, version: Option<u32>) -> Result<Secret, Error> {
         let (id, body, ()) =
             self.open_secret(path, version, SecretCommand::Fetch { path: path.clone(), version }).await?;
         Ok(Secret { value: body.plaintext()?, version: id.version })
     }
 
-    /// [`Client::get_secret`] for the current version and [`Client::secret_details`], with one request fewer. The details
-    /// are one node's word. It needs state version 3.
+    /// [`Client::get_secret`] for the current version and [`Client::secret_details`], with one request fewer. The
+    /// details come from one node. It needs state version 3.
     ///
     /// # Errors
-    /// Those of both.
+    /// As [`Client::get_secret`] and [`Client::secret_details`].
     pub async fn get_secret_with_details(&self, path: &SecretPath) -> Result<(Secret, SecretDetails), Error> {
         let (id, body, mut details): (_, _, SecretDetails) =
             self.open_secret(path, None, SecretCommand::FetchWithDetails(path.clone())).await?;
@@ -301,7 +303,7 @@ impl Client {
     /// A secret's versions and shares.
     ///
     /// # Errors
-    /// `not_found`, and what the table has for reads.
+    /// `not_found`, and the [general errors](Client#the-error-table) of a read.
     pub async fn show_secret(&self, path: &SecretPath) -> Result<SecretView, Error> {
         self.query_majority("secret", self.prepare(SecretCommand::Show(path.clone()))?).await
     }
@@ -309,7 +311,7 @@ impl Client {
     /// A page of the secrets that this client may see and whose paths start with `prefix`, according to one node.
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn list_secrets(&self, prefix: &str, after: Option<&SecretPath>) -> Result<SecretPage, Error> {
         let after = after.map(SecretPath::to_string).unwrap_or_default();
         let command = SecretCommand::List { prefix: prefix.to_owned(), after: after.clone() };
@@ -327,7 +329,10 @@ impl Client {
             page => page?,
         };
         if page.has_more && page.entries.last().is_none_or(|last| last.as_str() <= after) {
-            return Err(Error::new(ErrorCode::VerificationFailed, "a node's list does not advance"));
+            return Err(Error::new(
+                ErrorCode::VerificationFailed,
+                "a node returned a page that does not advance the list",
+            ));
         }
         Ok(page)
     }
@@ -345,7 +350,7 @@ impl Client {
     /// Makes a kept version current again, without reading it.
     ///
     /// # Errors
-    /// `not_found`, `already_exists` if it is current, and what the table has for ordered requests.
+    /// `not_found`, `already_exists` if it is current, and the [general errors](Client#the-error-table) of a change.
     pub async fn roll_back_secret(
         &self,
         path: &SecretPath,
@@ -356,10 +361,11 @@ impl Client {
         self.change_secret(self.prepare(command)?, Some(version)).await
     }
 
-    /// Deletes a secret, or one version that is not current. Its ciphertext stays in the history, where no holder opens it.
+    /// Deletes a secret, or one version that is not current. Its ciphertext stays in the history, but holders refuse to
+    /// decrypt it.
     ///
     /// # Errors
-    /// `not_found`, and what the table has for ordered requests.
+    /// `not_found`, and the [general errors](Client#the-error-table) of a change.
     pub async fn delete_secret(&self, path: &SecretPath, version: Option<u32>) -> Result<SecretChange, Error> {
         self.change_secret(self.prepare(SecretCommand::Delete { path: path.clone(), version })?, version).await
     }
@@ -367,7 +373,7 @@ impl Client {
     /// Disables, enables or destroys versions of a secret, also the current one. It takes the right to delete it.
     ///
     /// # Errors
-    /// `not_found` without the secret, and what the table has for ordered requests.
+    /// `not_found` without the secret, and the [general errors](Client#the-error-table) of a change.
     pub async fn set_secret_availability(
         &self,
         path: &SecretPath,
@@ -378,19 +384,20 @@ impl Client {
             .await
     }
 
-    /// Lets another client read a secret until a time, milliseconds since 1970. It takes no right to read it.
+    /// Lets another client read a secret until a time, milliseconds since 1970. The caller needs no right to read it.
     ///
     /// # Errors
-    /// `not_found`, `invalid_argument` for a time in the past or over 366 days ahead, and what the table has for ordered requests.
+    /// `not_found`, `invalid_argument` for a time in the past or over 366 days ahead, and the
+    /// [general errors](Client#the-error-table) of a change.
     pub async fn share_secret(&self, path: &SecretPath, client: &Name, until_ms: u64) -> Result<SecretChange, Error> {
         let command = SecretCommand::Share { path: path.clone(), client: client.clone(), until_ms };
         self.change_secret(self.prepare(command)?, None).await
     }
 
-    /// Ends a share early.
+    /// Ends another client's shared access to a secret early.
     ///
     /// # Errors
-    /// `not_found`, and what the table has for ordered requests.
+    /// `not_found`, and the [general errors](Client#the-error-table) of a change.
     pub async fn unshare_secret(&self, path: &SecretPath, client: &Name) -> Result<SecretChange, Error> {
         self.change_secret(self.prepare(SecretCommand::Unshare { path: path.clone(), client: client.clone() })?, None)
             .await
@@ -425,7 +432,8 @@ impl Client {
     /// The key that a write to this path would use, with its current version only. It takes the right to write there, and no other.
     ///
     /// # Errors
-    /// `not_found`, `wrong_state` for a key with another purpose, and what the table has for reads.
+    /// `not_found`, `wrong_state` for a key with another purpose, and the [general errors](Client#the-error-table) of a
+    /// read.
     pub async fn secret_key(&self, path: &SecretPath, key: Option<&Name>) -> Result<VerifiedKey, Error> {
         Ok(self.next_secret(path, key).await?.1)
     }
@@ -447,7 +455,7 @@ impl Client {
         next: NextSecret,
     ) -> Result<(SecretId, VerifiedKey), Refusal> {
         if next.id.path != *path || key.is_some_and(|key| *key != next.key.name) {
-            return Err(bad("answers for another secret or key"));
+            return Err(bad("answered for another secret or key"));
         }
         let key = self.trust().check_key(next.key, 0, 0)?;
         key.view.current.map_or(Ok(()), |version| key.demand(version))?;
@@ -460,8 +468,8 @@ impl Client {
         Ok(body.wrap_seed(evaluated.key_version(), 0, evaluated.only()?))
     }
 
-    /// The ciphertext is one node's word. If the holders or its commitment contradict that, a majority is asked. `M` is what
-    /// follows the ciphertext in the answer to `fetch`.
+    /// The ciphertext comes from a single node. If the holders or its commitment contradict that, a majority is asked.
+    /// `M` is what follows the ciphertext in the answer to `fetch`.
     async fn open_secret<M: Wire>(
         &self,
         path: &SecretPath,
@@ -510,7 +518,7 @@ impl Client {
 
     async fn change_secret(&self, prepared: Prepared, version: Option<u32>) -> Result<SecretChange, Error> {
         let request_id = prepared.id;
-        Ok(SecretChange { version, request_id, enforcement: self.order(prepared, None, None).await?.enforcement })
+        Ok(SecretChange { version, request_id, enforcement: self.commit(prepared, None, None).await?.enforcement })
     }
 }
 

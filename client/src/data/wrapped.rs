@@ -32,13 +32,13 @@ pub struct DecryptOptions {
 }
 
 impl DecryptOptions {
-    /// With an encryption context.
+    /// Sets the encryption context.
     #[must_use]
     pub fn with_context(self, context: EncryptionContext) -> Self {
         Self { context, ..self }
     }
 
-    /// Accepting only this key.
+    /// Accepts only this key.
     #[must_use]
     pub fn with_key(self, key: Name) -> Self {
         Self { key: Some(key), ..self }

@@ -76,7 +76,7 @@ pub fn headline(client: &Client, proposal: &Proposal<Command>) -> String {
 }
 
 /// The lines that follow [`what`]: who asked, what it takes, who has voted, and its digest.
-pub fn standing(proposal: &Proposal<Command>) -> [String; 4] {
+pub fn status_lines(proposal: &Proposal<Command>) -> [String; 4] {
     let Proposal { digest, body, view } = proposal;
     let takes = match body.action.as_action() {
         _ if !view.approvals.is_empty() => format!("; takes {}", needed(&view.approvals)),
@@ -118,7 +118,7 @@ pub fn marked_requester(proposal: &Proposal<Command>, details: Option<&ProposalD
     requester(proposal) + if is_suspended { " (suspended)" } else { "" }
 }
 
-/// The key of a proposal by the word of the asked node; [`what`] checks it.
+/// The key of a proposal according to the node that answered; [`what`] checks it.
 pub fn key_told(proposal: &Proposal<Command>) -> String {
     proposal.view.key.as_ref().map(ToString::to_string).unwrap_or_default()
 }

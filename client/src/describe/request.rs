@@ -86,9 +86,10 @@ pub(super) fn describe_request(client: &Client, body: &RequestBody<Command>, key
 
 fn replacement(client: &Client, Replacement { old, id, member, store, lost }: &Replacement) -> String {
     let has_joined = client.members().members.contains_key(id);
-    let (standing, addition) = if has_joined { (", which is a member already,", "") } else { ("", "add that node, ") };
+    let (membership, addition) =
+        if has_joined { (", which is a member already,", "") } else { ("", "add that node, ") };
     format!(
-        "replace {}{}, by node {id}{standing} with store {store}, {}\n\
+        "replace {}{}, by node {id}{membership} with store {store}, {}\n\
          for {}, the requester may {addition}remove the old one, and give the new one its place in every key",
         client.node_name(*old),
         leaves(*lost),

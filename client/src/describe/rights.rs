@@ -15,7 +15,7 @@ pub fn conditions(decision: &Decision) -> String {
     approvals.chain(decision.lacks_factor.then(|| " with a second factor".to_owned())).collect()
 }
 
-/// Its actions, with one text for those that have the same conditions.
+/// The actions of a principal, with one text for those that have the same conditions.
 pub fn actions(entitled: &Entitled) -> Vec<String> {
     let mut by_conditions = BTreeMap::<String, Vec<&str>>::new();
     for (action, decision) in &entitled.actions {

@@ -100,7 +100,7 @@ struct FoundUse {
     refused_by: Vec<String>,
     /// The code of the first refusal.
     refusal: Option<&'static str>,
-    /// Its message.
+    /// The message of the refusal.
     reason: Option<String>,
 }
 
@@ -150,7 +150,7 @@ impl FoundUse {
         }
     }
 
-    /// Its fields as text. Lists are separated by spaces, and the context is a JSON object.
+    /// The row's fields as text. Lists are separated by spaces, and the context is a JSON object.
     fn cells(self) -> [String; 20] {
         let number = |number: Option<u32>| number.map(|number| number.to_string()).unwrap_or_default();
         let Details { identity, secret, secret_version, derivation_path, context, digests } = self.details;

@@ -28,7 +28,7 @@ fn unnamed(form: &'static str, key: &VerifyingKey) -> FormatError {
     FormatError::Suite { form, suite: key.suite() }
 }
 
-/// Like [`PublicFormat::encode`].
+/// Like [`PublicFormat::encode`], for a key of any suite.
 ///
 /// # Errors
 /// The form has no name for the key's suite.
@@ -75,7 +75,7 @@ pub fn to_pem(key: &VerifyingKey) -> String {
         .map_or_else(|_| public::pem_block(OWN_LABEL, &wire::encode(key)), |der| public::pem_block("PUBLIC KEY", &der))
 }
 
-/// Like [`public::to_jwk`].
+/// Like [`public::to_jwk`], for a key of any suite.
 ///
 /// # Errors
 /// JOSE has no name for the key's suite.
@@ -158,7 +158,7 @@ fn from_ssh(key: &KeyData) -> Option<VerifyingKey> {
     VerifyingKey::from_bytes(KeySuite::EcdsaP256, point.as_sec1_bytes()).ok()
 }
 
-/// Like [`sshsig::encode`].
+/// Like [`sshsig::encode`], for a key of any suite.
 ///
 /// # Errors
 /// SSH has no name for the key's suite.
@@ -229,7 +229,7 @@ fn from_jwk(text: &str) -> Option<VerifyingKey> {
 pub struct AnySignature {
     /// The signature. ECDSA may be in DER.
     pub bytes: Vec<u8>,
-    /// What an SSHSIG file says beside it.
+    /// The other fields of an SSHSIG file, if the signature came from one.
     pub ssh: Option<SshFields>,
 }
 
@@ -237,7 +237,7 @@ pub struct AnySignature {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SshFields {
-    /// The key that it names as the signer's, as [`VerifyingKey::as_bytes`] has it.
+    /// The key that the file names as the signer's, as [`VerifyingKey::as_bytes`] has it.
     pub public: Vec<u8>,
     /// What the signature is for.
     pub namespace: String,

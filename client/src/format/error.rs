@@ -23,17 +23,17 @@ pub enum FormatError {
     PrivateKey,
     /// The input is a key or signature, but not of plain Ed25519.
     NotEd25519 {
-        /// What it is instead.
+        /// What the input is instead.
         found: String,
     },
-    /// The form was recognised, but the input does not keep to it.
+    /// The format was recognised, but the input is malformed.
     Malformed {
         /// The form.
         form: &'static str,
-        /// What is wrong with it.
+        /// What is wrong with the input.
         problem: &'static str,
     },
-    /// The form has no name for the key's suite.
+    /// The format cannot represent the key's suite.
     Suite {
         /// The form.
         form: &'static str,
@@ -42,7 +42,7 @@ pub enum FormatError {
     },
     /// An SSHSIG namespace that OpenSSH would refuse.
     Namespace {
-        /// What is wrong with it.
+        /// What is wrong with the namespace.
         problem: &'static str,
     },
     /// An SSHSIG of a version that is not known here.
@@ -95,7 +95,7 @@ impl fmt::Display for FormatError {
                  give the Ed25519 key or a signature by it"
             ),
             Self::Malformed { form, problem } => write!(f, "cannot use the {form}: {problem}"),
-            Self::Suite { form, suite } => write!(f, "{form} has no form for suite {suite}"),
+            Self::Suite { form, suite } => write!(f, "{form} cannot represent suite {suite}"),
             Self::Namespace { problem } => write!(
                 f,
                 "the namespace of the SSH signature {problem}; name what the signature is for, \

@@ -34,7 +34,7 @@ pub enum Kem {
 impl Kem {
     const ALL: [Self; 2] = [Self::X25519, Self::XWing];
 
-    /// Its name on the command line.
+    /// The mechanism's name on the command line.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -105,7 +105,7 @@ impl PublicKey {
         })
     }
 
-    /// Its mechanism.
+    /// The key's encapsulation mechanism.
     #[must_use]
     pub const fn kem(&self) -> Kem {
         self.kem
@@ -117,13 +117,13 @@ impl PublicKey {
         &self.bytes
     }
 
-    /// Its SubjectPublicKeyInfo.
+    /// The key's SubjectPublicKeyInfo in DER.
     #[must_use]
     pub fn to_der(&self) -> Vec<u8> {
         [self.kem.public_prefix(), &self.bytes].concat()
     }
 
-    /// The same as PEM, with a newline at its end.
+    /// The key's SubjectPublicKeyInfo in PEM, with a final newline.
     #[must_use]
     pub fn to_pem(&self) -> String {
         to_pem("PUBLIC KEY", self.to_der())
@@ -173,7 +173,7 @@ impl fmt::Debug for PrivateKey {
 }
 
 impl PrivateKey {
-    /// Draws one.
+    /// Generates a random private key.
     #[must_use]
     pub fn generate(kem: Kem) -> Self {
         let mut bytes = Zeroizing::new([0; 32]);
@@ -206,13 +206,13 @@ impl PrivateKey {
         })
     }
 
-    /// Its mechanism.
+    /// The key's encapsulation mechanism.
     #[must_use]
     pub const fn kem(&self) -> Kem {
         self.kem
     }
 
-    /// Its public half.
+    /// The matching public key.
     #[must_use]
     pub fn public(&self) -> PublicKey {
         let bytes = match self.kem {

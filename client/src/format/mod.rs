@@ -44,7 +44,7 @@ use symbolon_files::text;
 
 /// Digits of 64 bytes in base64, with its padding.
 const SIGNATURE_BASE64: usize = 88;
-/// The same without padding, as in a JWT.
+/// The length of 64 bytes in base64 without padding, as in a JWT.
 const SIGNATURE_UNPADDED: usize = 86;
 /// Digits of 64 bytes in hex.
 const SIGNATURE_HEX: usize = 128;

@@ -20,7 +20,7 @@ pub struct SecurityKey {
 }
 
 impl SecurityKey {
-    /// Whether a text is meant as the line of one.
+    /// Whether a text looks like the `.pub` line of a security key.
     #[must_use]
     pub fn is_line(text: &[u8]) -> bool {
         text::decode(text)
@@ -43,7 +43,7 @@ impl SecurityKey {
     }
 }
 
-/// What a signature file by a security key says. Nothing of it is verified.
+/// The fields of a signature file made by a security key. None of them is verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Touched {
     /// The key that the file names.
@@ -54,9 +54,9 @@ pub struct Touched {
     pub hash_algorithm: HashAlgorithm,
     /// The Ed25519 signature.
     pub signature: [u8; 64],
-    /// 1 when somebody touched the key, 4 when it also knew who.
+    /// The authenticator's flags: 1 if the user was present, 4 if the user was verified.
     pub flags: u8,
-    /// How often the key has signed, more or less.
+    /// The authenticator's signature counter.
     pub counter: u32,
 }
 

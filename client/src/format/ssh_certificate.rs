@@ -29,7 +29,7 @@ pub fn is_flag(name: &str) -> bool {
 /// Refuses an option or an extension that OpenSSH cannot read, or would print as something else.
 pub fn check_option(name: &str, value: &str) -> Result<(), &'static str> {
     if name.is_empty() || name.contains(char::is_control) || value.contains('\0') {
-        return Err("an option or extension has a name without control characters, and a value without NUL");
+        return Err("the name of an option or extension must have no control characters, and its value no NUL");
     }
     Ok(())
 }
@@ -40,10 +40,10 @@ pub struct Content {
     pub comment: String,
     pub kind: CertType,
     pub serial: u64,
-    /// What sshd logs.
+    /// The key ID, which sshd logs.
     pub key_id: String,
     pub principals: Vec<String>,
-    /// In seconds since 1970.
+    /// The validity period, in seconds since 1970.
     pub validity: std::ops::Range<u64>,
     pub critical_options: Vec<(String, String)>,
     pub extensions: Vec<(String, String)>,

@@ -62,7 +62,7 @@ impl HashAlgorithm {
     ///
     /// # Errors
     ///
-    /// Those of the reader.
+    /// Any error of `reader`.
     pub fn hash_reader(self, reader: impl Read) -> io::Result<Vec<u8>> {
         match self {
             Self::Sha256 => Ok(digest::<Sha256>(reader)?.to_vec()),
@@ -97,7 +97,7 @@ impl SshsigHasher {
     ///
     /// # Errors
     ///
-    /// Those of the reader.
+    /// Any error of `reader`.
     pub fn hash_reader(reader: impl Read) -> io::Result<[u8; 64]> {
         digest::<Sha512>(reader).map(Into::into)
     }
@@ -116,7 +116,7 @@ fn digest<D: Digest>(mut reader: impl Read) -> io::Result<Output<D>> {
         // A reader that claims more than the buffer holds is broken; a hash over anything but
         // the message must not come out of it.
         let piece =
-            buffer.get(..length).ok_or_else(|| io::Error::other("the reader gave more than it was asked for"))?;
+            buffer.get(..length).ok_or_else(|| io::Error::other("the reader returned more bytes than requested"))?;
         hash.update(piece);
     }
 }

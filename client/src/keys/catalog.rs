@@ -14,10 +14,10 @@ const ENTRY: &str = "catalog entry";
 
 /// # Labels and aliases
 impl Client {
-    /// An entry; none if there is none that this client may see.
+    /// Reads a catalog entry; `None` if there is none that this client may see.
     ///
     /// # Errors
-    /// What the table has for reads; `invalid_argument` at state version 1.
+    /// The [general errors](Client#the-error-table) of a read; `invalid_argument` at state version 1.
     pub async fn catalog_entry(&self, name: &Name) -> Result<Option<Entry>, Error> {
         self.query_majority(ENTRY, self.prepare(CatalogCommand::Show(name.clone()))?).await
     }
@@ -30,7 +30,7 @@ impl Client {
         Ok(self.without_fallback().catalog_entry(alias).await?.and_then(|entry| entry.target))
     }
 
-    /// A page of the entries that this client may see and whose names start with `prefix`, by one node's word.
+    /// A page of the entries that this client may see and whose names start with `prefix`, according to one node.
     ///
     /// # Errors
     /// As [`Client::catalog_entry`].
@@ -44,7 +44,8 @@ impl Client {
     /// Creates or changes an entry. That takes the right `set key policy` on the key of the entry's name, which need not exist.
     ///
     /// # Errors
-    /// `already_exists` or `not_found` if the change's condition fails, `too_large`, and what the table has for ordered requests.
+    /// `already_exists` or `not_found` if the change's condition fails, `too_large`, and the
+    /// [general errors](Client#the-error-table) of a change.
     pub async fn change_catalog_entry(&self, name: &Name, change: EntryChange) -> Result<RequestId, Error> {
         change.check()?;
         self.order_catalog(CatalogCommand::Change(name.clone(), change)).await
@@ -61,6 +62,6 @@ impl Client {
     async fn order_catalog(&self, command: CatalogCommand) -> Result<RequestId, Error> {
         let prepared = self.prepare(command)?;
         let id = prepared.id;
-        self.order(prepared, None, None).await.map(|_| id)
+        self.commit(prepared, None, None).await.map(|_| id)
     }
 }

@@ -16,26 +16,27 @@ use crate::transport::link::rpc::{ListKeys, ShowKey};
 use crate::trust::{VerifiedKey, check_reply, is_incomplete, page_end, read};
 
 /// How long a node waits for a key's share operations to end. It is shorter than any client timeout.
-const PATIENCE_MS: u32 = 500;
+const SETTLE_TIMEOUT_MS: u32 = 500;
 
 /// A page of keys.
 #[derive(Debug, Clone)]
 pub struct KeyPage {
     /// The keys, by name.
     pub keys: Vec<VerifiedKey>,
-    /// The name to go on after.
+    /// The name to pass as `after` for the next page, if there is one.
     pub next: Option<String>,
-    /// Index of the state that they were read from.
+    /// The log index of the state that the page was read from.
     pub index: u64,
 }
 
 /// # Reading keys
 impl Client {
-    /// One key as a majority of the voters shows it, its certificates checked. The current version is certified; a key without
-    /// one (it is being made, or was never made) has nothing to certify.
+    /// Reads a key from a majority of the voters, and verifies its certificates. The current version is certified,
+    /// unless the key has none because its generation is running or has failed.
     ///
     /// # Errors
-    /// `not_found`, `bad_certificate` when the nodes show something false, and what else the table has for reads.
+    /// `not_found`, `bad_certificate` when the nodes show something false, and the
+    /// [general errors](Client#the-error-table) of a read.
     pub async fn show_key(&self, name: &Name) -> Result<VerifiedKey, Error> {
         self.show(name, demand_current).await
     }
@@ -61,9 +62,9 @@ impl Client {
         self.show(name, |_| Ok(())).await
     }
 
-    /// The same, as soon as nothing happens to its shares, and after [`PATIENCE_MS`] anyway.
+    /// Like [`Client::peek_key`], but first waits up to [`SETTLE_TIMEOUT_MS`] for the key's share operations to end.
     pub(crate) async fn peek_settled(&self, name: &Name) -> Result<VerifiedKey, Error> {
-        self.show_after(PATIENCE_MS, name, |_| Ok(())).await
+        self.show_after(SETTLE_TIMEOUT_MS, name, |_| Ok(())).await
     }
 
     pub(crate) async fn show(
@@ -76,13 +77,13 @@ impl Client {
 
     async fn show_after(
         &self,
-        patience_ms: u32,
+        timeout_ms: u32,
         name: &Name,
         demand: impl Fn(&VerifiedKey) -> Result<(), Refusal> + Send + Sync,
     ) -> Result<VerifiedKey, Error> {
         let action = Action::ShowKey { name: name.clone() };
         let mut prepared = self.prepare(action)?;
-        prepared.call.patience_ms = patience_ms;
+        prepared.call.patience_ms = timeout_ms;
         let essence = |reply: &v1::KeyReply| {
             let key = check_reply(self.trust(), name, reply.clone())?;
             match demand(&key) {
@@ -107,7 +108,7 @@ impl Client {
     /// A page of the keys that this client may see and that have all of these tags, according to one node.
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn list_keys(&self, after: &str, limit: u32, tags: &BTreeMap<String, String>) -> Result<KeyPage, Error> {
         self.key_page(Action::ListKeys { after: after.to_owned(), limit, tags: tags.clone() }, after, false).await
     }

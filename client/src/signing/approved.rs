@@ -10,8 +10,8 @@ use crate::trust::Trust;
 
 /// # Signing with approvals
 impl Client {
-    /// Signs as [`Client::sign_batch`] does. Where others have to approve it first, they are asked for that, once; the same call signs
-    /// when they have.
+    /// Like [`Client::sign_batch`], for a key that may need approvals. The first call creates a proposal, and the same
+    /// call signs once that is approved.
     ///
     /// # Errors
     /// `approval_needed` while it waits: [`Error::proposal`] is what others approve. Else as [`Client::sign_batch`] and
@@ -38,12 +38,12 @@ impl Client {
         }
     }
 
-    /// Asks others to approve signatures over these messages, which they are shown by length and digest. Gives the digest of what
-    /// they approve: as long as that waits, the same however often it is asked.
+    /// Proposes signatures over these messages, which approvers see by length and digest. Returns the proposal's
+    /// digest, which stays the same for repeated calls while the proposal waits.
     ///
     /// # Errors
-    /// `permission_denied` when nobody could approve it or this client may not sign, `wrong_state` when it takes no approval, and what
-    /// the table has for ordered requests.
+    /// `permission_denied` when nobody could approve it or this client may not sign, `wrong_state` when it takes no
+    /// approval, and the [general errors](Client#the-error-table) of a change.
     pub async fn propose_signatures(&self, key: &Name, messages: Vec<MessageDigest>) -> Result<Digest, Error> {
         let key = self.look_up(key).await?;
         let id = Trust::certified_id(&key)?;

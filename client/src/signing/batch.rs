@@ -14,8 +14,9 @@ use crate::transport::client::Client;
 
 /// Merges concurrent calls for one Ed25519 key into requests of up to 64 messages, which cost far less than single ones.
 ///
-/// A call that has no company goes at once. Each message is authorised and counted by itself, and a message that is refused fails no
-/// other call. Calls that shared a request have the same [`SignOutcome::request_id`], and one record in the usage log.
+/// A lone call is sent at once. Each message is authorised and counted by itself, and a message that is refused fails
+/// no other call. Calls that shared a request have the same [`SignOutcome::request_id`], and one record in the usage
+/// log.
 #[derive(Debug, Clone)]
 pub struct BatchSigner {
     client: Arc<Client>,
@@ -24,7 +25,7 @@ pub struct BatchSigner {
 }
 
 impl BatchSigner {
-    /// Its requests have the deadline, attributes and signing version of this handle.
+    /// Creates a signer whose requests have the deadline, attributes and signing version of `client`.
     #[must_use]
     pub fn new(client: &Client) -> Self {
         Self { client: Arc::new(client.twin()), lookups: Batcher::new(client), signatures: Batcher::new(client) }

@@ -23,24 +23,24 @@ use crate::trust::VerifiedKey;
 const REQUESTS: usize = 16;
 /// Signatures that one task verifies in one go.
 const VERIFIED_AT_ONCE: usize = 64;
-/// Such tasks of one stream.
+/// The most verification tasks that one stream runs at once.
 const VERIFIERS: usize = 8;
 
-/// A signature of many.
+/// One result of [`Client::sign_many`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ManySigned {
-    /// Verified before it came here.
+    /// The signature, which the client has verified.
     pub signature: Signature,
-    /// The version that signed: another one after a rotation.
+    /// The version that signed, which changes if the key is rotated during the stream.
     pub version: KeyVersion,
-    /// Its public key.
+    /// The public key of that version.
     pub public_key: PublicKey,
 }
 
 /// # Signing many messages
 impl Client {
-    /// Signs a stream of messages with the active version of a key: one result for each, in order. An error stands for every message
-    /// of its request; the stream goes on behind it.
+    /// Signs a stream of messages with the active version of a key: one result for each, in order. An error applies to
+    /// every message of its request, and the stream continues after it.
     pub fn sign_many<'a>(
         &'a self,
         key: &'a Name,
@@ -62,7 +62,7 @@ impl Client {
     /// Like [`in_requests_for`] for a key of this cluster. From state version 3, an ECDSA request has six messages.
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn in_requests_for(&self, key: &Name, messages: Vec<Vec<u8>>) -> Result<Vec<Vec<Vec<u8>>>, Error> {
         let suite = self.suite_of(key).await?;
         let is_dkls23 = suite.is_ecdsa() && self.has_dkls23();
@@ -83,13 +83,15 @@ impl Client {
     }
 }
 
-/// Messages in order, as [`Client::sign_batch`] can take them: many small ones fill a request, or a few large ones.
+/// Splits messages, in order, into requests that [`Client::sign_batch`] accepts: many small messages or a few large
+/// ones each.
 #[must_use]
 pub fn in_requests(messages: Vec<Vec<u8>>) -> Vec<Vec<Vec<u8>>> {
     in_requests_for(KeySuite::Ed25519, messages)
 }
 
-/// The same for a key of any suite, at any state version. A request has one message for ECDSA, and eight for `ed25519-mldsa65` and RSA.
+/// Like [`in_requests`], for a key of any suite, at any state version. A request has one message for ECDSA, and eight
+/// for `ed25519-mldsa65` and RSA.
 #[must_use]
 pub fn in_requests_for(suite: KeySuite, messages: Vec<Vec<u8>>) -> Vec<Vec<Vec<u8>>> {
     split(messages, messages_per_request(suite))

@@ -23,23 +23,23 @@ use crate::trust::{AnyCertified, Trust, VerifiedKey, bad, not_ed25519, read};
 /// Signatures that verify under a certified key.
 #[derive(Debug, Clone)]
 pub struct SignOutcome<K = PublicKey, S = Signature> {
-    /// One per message, in their order.
+    /// One signature per message, in order.
     pub signatures: Vec<S>,
-    /// The key.
+    /// The id of the key.
     pub key_id: KeyId,
     /// The version that signed.
     pub version: KeyVersion,
-    /// Its public key.
+    /// The public key of the version that signed.
     pub public_key: K,
-    /// Epoch of the shares that signed, by the coordinator's word.
+    /// Epoch of the shares that signed, according to the coordinator.
     pub epoch: Epoch,
-    /// The node that coordinated, by its own word.
+    /// The node that coordinated, according to itself.
     pub coordinator: Option<NodeId>,
-    /// The holders that contributed, by the coordinator's word.
+    /// The holders that contributed, according to the coordinator.
     pub holders: Vec<NodeId>,
-    /// Sets of holders that were tried.
+    /// The number of signing sessions that were tried.
     pub attempts: u32,
-    /// The request.
+    /// The id of the request.
     pub request_id: RequestId,
 }
 
@@ -47,7 +47,7 @@ pub struct SignOutcome<K = PublicKey, S = Signature> {
 pub type Signed = SignOutcome<VerifyingKey, Vec<u8>>;
 
 impl Signed {
-    /// The same, if the key is a plain Ed25519 key.
+    /// Converts to the outcome for a plain Ed25519 key, and fails for any other suite.
     pub(crate) fn ed25519(self, name: &Name) -> Result<SignOutcome, Error> {
         let Self { signatures, key_id, version, public_key, epoch, coordinator, holders, attempts, request_id } = self;
         let signatures =
@@ -63,9 +63,9 @@ const FAST_ECDSA: u32 = 3;
 
 /// The timeouts of a call that may have to wait for the holders' set-up.
 #[derive(Clone, Copy)]
-struct Patience {
+struct Timeouts {
     deadline: Duration,
-    /// For one node.
+    /// The timeout of one attempt, at one node.
     attempt: Duration,
 }
 
@@ -80,10 +80,12 @@ pub(crate) enum Wanted {
 
 /// # Signing
 impl Client {
-    /// Signs one message with the active version of an Ed25519 key; [`Client::sign_any`] takes every suite. What a message may be says the policy of the key.
+    /// Signs one message with the active version of an Ed25519 key; [`Client::sign_any`] takes every suite. The key's
+    /// payload rule decides which messages it signs.
     ///
     /// # Errors
-    /// Any code of the error table; `bad_certificate` when every node answers with something that does not verify; `approval_needed`
+    /// The [general errors](Client#the-error-table);
+    /// `bad_certificate` when every node answers with something that does not verify; `approval_needed`
     /// when others have to approve it first, for whom there is [`Client::sign_approved`]; `overloaded` when this client's calls keep
     /// arriving faster than they finish, or this one waited behind the others for a tenth of its deadline.
     pub async fn sign(&self, key: &Name, message: &[u8]) -> Result<SignOutcome, Error> {
@@ -177,10 +179,10 @@ impl Client {
         let signs = if wanted == Wanted::Digest { payload::DIGEST } else { key.view.policy.content.name() };
         suite.check_signs(signs)?;
         let signers = known.map_or(1, |known| known.core.threshold.get());
-        let slow = suite.is_ecdsa().then(|| self.ecdsa_patience(signers));
+        let slow = suite.is_ecdsa().then(|| self.ecdsa_timeouts(signers));
         // A deadline that the caller chose stays.
-        let patient = slow.filter(|_| self.deadline() == DEADLINE).map(|slow| self.with_deadline(slow.deadline));
-        let client = patient.as_ref().unwrap_or(self);
+        let extended = slow.filter(|_| self.deadline() == DEADLINE).map(|slow| self.with_deadline(slow.deadline));
+        let client = extended.as_ref().unwrap_or(self);
         let known_certificate = known.map(|k| Bytes::copy_from_slice(k.digest.as_bytes())).unwrap_or_default();
         let mut failover =
             Failover::preferring(client, known.map(|known| known.core.holders.as_slice()).unwrap_or_default());
@@ -219,7 +221,8 @@ impl Client {
         Ok(outcome)
     }
 
-    /// Whether a version has signed in place of the current one. `key` may be one node's word, so a majority decides.
+    /// Whether a version has signed in place of the current one. `key` may come from a single node, so a majority
+    /// decides.
     async fn is_replaced(&self, key: &VerifiedKey, version: KeyVersion) -> Result<bool, Error> {
         if matches!(self.signing_version(), VersionSelector::Number(_)) || key.view.current <= Some(version) {
             return Ok(false);
@@ -233,11 +236,11 @@ impl Client {
         self.links().iter().any(|link| link.state_version() >= FAST_ECDSA)
     }
 
-    fn ecdsa_patience(&self, signers: usize) -> Patience {
+    fn ecdsa_timeouts(&self, signers: usize) -> Timeouts {
         if self.has_dkls23() {
-            return Patience { deadline: Duration::from_mins(2), attempt: DEADLINE / 2 };
+            return Timeouts { deadline: Duration::from_mins(2), attempt: DEADLINE / 2 };
         }
-        Patience {
+        Timeouts {
             deadline: Duration::from_mins(15),
             attempt: Duration::from_secs(30) * u32::try_from(signers).unwrap_or(1),
         }
@@ -252,7 +255,7 @@ impl Client {
         reply: v1::SignReply,
     ) -> Result<(Signed, AnyCertified), Refusal> {
         let named = (KeyVersion::new(reply.version), Epoch::new(reply.epoch));
-        let (Some(version), Some(epoch)) = named else { return Err(bad("names no version and epoch that signed")) };
+        let (Some(version), Some(epoch)) = named else { return Err(bad("did not say which version and epoch signed")) };
         // The certificate may be of another epoch, right before or after the shares changed: it certifies the same public key.
         let certified = self.certified_signer(key, version, &reply.certificate)?;
         // What an earlier version signed of these messages is still there, and may have been revoked with it.
@@ -268,7 +271,7 @@ impl Client {
         if reply.signatures.len() != messages.len() {
             let given = reply.signatures.len();
             let asked = messages.len();
-            return Err(bad(format!("gives {given} signatures for {asked} messages")));
+            return Err(bad(format!("returned {given} signatures for {asked} messages")));
         }
         let public_key = TaprootTweak::apply(self.context(), certified.public_key.clone())?;
         let scheme = public_key.rsa_bits().map(|_| RsaScheme::of_request(self.context())).transpose()?;

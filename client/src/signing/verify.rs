@@ -17,13 +17,13 @@ use crate::trust::VerifiedKey;
 pub struct Signer<K = PublicKey> {
     /// The version.
     pub version: KeyVersion,
-    /// Its state.
+    /// The version's lifecycle state.
     pub state: KeyState,
-    /// Why it was revoked, where it was.
+    /// The reason for the revocation, if the version is revoked.
     pub reason: Option<String>,
-    /// Its public key.
+    /// The version's public key.
     pub public_key: K,
-    /// Whether the grace that its key has for rotated versions is over.
+    /// Whether the version was rotated out, and its grace period is over.
     pub is_too_old: bool,
 }
 
@@ -72,8 +72,8 @@ pub fn verifies_any_digest(key: &VerifyingKey, digest: &[u8], signature: &[u8]) 
     in_either_encoding(key, signature, |signature| key.verifies_digest(digest, signature))
 }
 
-/// Finds the version that made a signature over a message: of those that count the newest, else of the others. A key that
-/// protects data has made none.
+/// Finds the version that made a signature over a message: the newest whose signatures still count, or else the newest
+/// of the others. A key that protects data has made none.
 #[must_use]
 pub fn any_signer(key: &VerifiedKey, message: &[u8], signature: &[u8]) -> Option<Signer<VerifyingKey>> {
     find_signer(key, |public_key| verifies(public_key, message, signature).then(|| public_key.clone()))
@@ -125,11 +125,11 @@ fn find_signer(
     })
 }
 
-/// What the signature in a file is over, for a message that is read from `reader`: the message itself (up to `limit`
-/// bytes), or what SSHSIG makes of its hash, however long it is. None when the message is longer than `limit`.
+/// The bytes that a signature covers, for a message from `reader`: the message itself, or for SSHSIG the structure
+/// around its hash. `None` if a plain message is longer than `limit`; SSHSIG has no limit.
 ///
 /// # Errors
-/// Outside: the reader's. Inside: [`FormatError`] for an SSHSIG that cannot be.
+/// The outer error is the reader's. The inner one is a [`FormatError`] for an invalid SSHSIG.
 pub fn signed_bytes(
     signature: &ParsedSignature,
     reader: impl Read,

@@ -264,7 +264,7 @@ fn the_service_keeps_the_later_state_of_a_cluster_that_was_rolled_back() {
     // A service that has missed the rollback continues neither the other history's chain nor its dealings.
     sh.ok(&format!("rm folder/rolled-back; {ONCE}")).says("wrote a full snapshot");
     assert_eq!(backup_of(&sh, "other1")["written"], true);
-    sh.fails(3, "another version 3 of key `data`", &format!("symbolon key rotate data; {ONCE}"));
+    sh.fails(3, "version 3 of key `data` in", &format!("symbolon key rotate data; {ONCE}"));
     assert_eq!(backup_of(&sh, "data")["written"], false);
 }
 
@@ -278,7 +278,7 @@ fn a_client_that_cannot_see_the_backups_does_not_rewrap_secrets_out_of_them() {
          for role in reader writer; do symbolon client add mover --public-key mover.pub --role secret-$role --secret '*'; done
          symbolon key rotate data; {REWRAP}; {ONCE}; symbolon key rotate data"
     ));
-    sh.run(REWRAP).exits(3).prints("takes a role on both keys");
+    sh.run(REWRAP).exits(3).prints("requires a role on both keys");
     sh.ok("symbolon client add mover --public-key mover.pub --role auditor --key data");
     sh.run(REWRAP).exits(5).prints("has no good backup");
     sh.ok(&format!("{ONCE}; {REWRAP}"));

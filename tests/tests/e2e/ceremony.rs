@@ -29,7 +29,7 @@ fn refuses_a_status_in_another_nodes_name(cluster: &Cluster, alice: &Cli, check:
     let liar = Liar::start_at(&address, cluster.genesis(), &cluster.identity(3), &cluster.endpoint(3));
     liar.tell(Lies { status: Some(|status, _| status.asked = NodeId::new(2).unwrap()), ..Lies::default() });
     let attest = ["ceremony", "attest", "root-ca", "--node", "node3", "--check", check];
-    alice.endpoints(&[address]).refused(6, "bad_certificate", &attest).says("answers in the place of node3");
+    alice.endpoints(&[address]).refused(6, "bad_certificate", &attest).says("answered in place of node3");
 }
 
 #[test]

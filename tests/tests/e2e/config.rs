@@ -319,7 +319,7 @@ fn the_example_for_several_teams_waits_for_its_service_and_then_for_approvers() 
         ..Lies::default()
     });
     let through_liar = format!("symbolon --identity olga --endpoints {address} approval show {proposal}");
-    assert_eq!(sh.ok(&through_liar).says("other edits than those that were proposed").text(), shown);
+    assert_eq!(sh.ok(&through_liar).says("edits that differ from the proposed ones").text(), shown);
     sh.ok(&format!("symbolon --identity olga approval approve {proposal}; {APPLY}")).prints("Drift");
     sh.ok("symbolon client list").prints("host1 ").prints("host201 ");
 }

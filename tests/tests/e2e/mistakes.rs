@@ -74,7 +74,7 @@ fn data_keys_and_files_name_what_is_wrong_with_them() {
     sh.ok("symbolon key create k --purpose encrypt; echo text >m
            symbolon -o json encrypt k m --out /dev/stdout >m.age; symbolon decrypt m.age | cmp - m
            symbolon encrypt k m --armor --out armor; symbolon datakey new k --out a; symbolon datakey new k --out b");
-    sh.ok("symbolon encrypt k m --context 'tenant = acme' --out blank").says("blanks");
+    sh.ok("symbolon encrypt k m --context 'tenant = acme' --out blank").says("spaces");
     sh.run("symbolon decrypt blank --context tenant=acme").says(r#""tenant ""#);
     sh.fails(6, "several wrapped data keys", "cat a b >both; symbolon datakey unwrap both");
     for joiner in [" ", r"\r"] {
@@ -108,7 +108,7 @@ fn a_replaced_file_keeps_its_owner_unless_anyone_could_have_planted_it() {
     );
     sh.fails(
         1,
-        "gets no secret",
+        "no secret is written to it",
         "mkfifo shared/pipe; chown 4242 shared/pipe; symbolon secret get pw --out shared/pipe",
     );
     sh.ok("ln -s /dev/stdout shared/log; ln -s .. shared/up; mkdir shared/own; ln -s ../../linked shared/own/link; chown -h 4242 shared/{log,up,own}");

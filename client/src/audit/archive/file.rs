@@ -178,19 +178,19 @@ impl UsageArchive {
         }
     }
 
-    /// The node whose log it is.
+    /// The node whose usage log is archived.
     #[must_use]
     pub const fn node(&self) -> &Name {
         &self.node
     }
 
-    /// The number of its first record.
+    /// The number of the archive's first record.
     #[must_use]
     pub const fn first(&self) -> u64 {
         self.first
     }
 
-    /// The number of its last record.
+    /// The number of the archive's last record.
     #[must_use]
     pub const fn last(&self) -> u64 {
         self.end.sequence
@@ -202,7 +202,7 @@ impl UsageArchive {
         &self.end
     }
 
-    /// Whether its first record directly follows the last one of another archive, by number and by hash.
+    /// Whether this archive's first record directly follows the last one of another archive, by number and by hash.
     #[must_use]
     pub fn continues(&self, earlier: &Self) -> bool {
         self.end.node == earlier.end.node

@@ -65,11 +65,13 @@ impl Client {
         }
     }
 
-    /// Has a node remove the records in an archive, which must be stored safely by now. The history records this. Waits
-    /// for the node up to the client's deadline, and returns whether it has finished; if not, it goes on by itself.
+    /// Makes a node remove the archived records. Store the archive safely first. The history records this. Waits for
+    /// the node up to the client's deadline, and returns whether it has finished; if not, it continues in the
+    /// background.
     ///
     /// # Errors
-    /// `wrong_state` if the node has older records that are in no archive, and those of any ordered request.
+    /// `wrong_state` if the node has older records that are in no archive, and the
+    /// [general errors](Client#the-error-table) of a change.
     pub async fn trim_usage_log(&self, archive: &UsageArchive) -> Result<bool, Error> {
         let link = self.link_by_id(archive.end().node, archive.node()).await?;
         let unarchived = self.usage_records(&link, 0, 1).await?.records.first().map(|record| record.sequence);
@@ -80,7 +82,7 @@ impl Client {
                 let message = format!("the archive begins with record {first}, but {node} still has record {oldest}");
                 return Err(Error::new(ErrorCode::WrongState, message).with_hint("make a new archive"));
             }
-            self.order(self.prepare(UsageCommand::Trim(archive.end().clone()))?, None, None).await?;
+            self.commit(self.prepare(UsageCommand::Trim(archive.end().clone()))?, None, None).await?;
         }
         let begun = Instant::now();
         while self.usage_records(&link, 0, 1).await?.oldest <= archive.last() {

@@ -9,22 +9,22 @@ use symbolon_protocol::policy::Decision;
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct WhoMay {
-    /// Those whom roles and policies permit it: clients, then login roles.
+    /// The clients, then the login roles, that roles and policies permit to take the action.
     pub permitted: Vec<Entitled>,
-    /// The clients that could grant the right, each with the actions that might do so, such as `add client`. A client that needs
-    /// nobody for the right itself is left out.
+    /// The clients that could grant the right, each with the actions that might do so, such as `add client`. A client
+    /// that already has the right unconditionally is left out.
     pub grantors: Vec<Entitled>,
-    /// The members of each group whose approval one of these needs.
+    /// The members of each group whose approval a listed principal needs.
     pub approvers: BTreeMap<Name, BTreeSet<Name>>,
     /// Why the answer may be incomplete.
     pub gaps: Vec<String>,
 }
 
-/// Somebody with rights.
+/// A principal, and the actions that it may take.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Entitled {
-    /// Who it is.
+    /// The client or login role.
     pub principal: Principal,
     /// What roles and policies decide about each action that [is open](is_open) to it.
     pub actions: BTreeMap<String, Decision>,
@@ -37,11 +37,11 @@ pub enum Principal {
     /// A client, with its own sessions and the tokens that agents map to it.
     #[non_exhaustive]
     Client {
-        /// Its name.
+        /// The client's name.
         name: Name,
-        /// Whether it has to be resumed first.
+        /// Whether the client is suspended, and must be resumed first.
         is_suspended: bool,
-        /// Set if it is an owner.
+        /// What the client has delegated, if it is an owner.
         delegated: Option<Delegated>,
     },
     /// Whoever logs in under a role.
@@ -49,7 +49,7 @@ pub enum Principal {
     LoginRole {
         /// The role.
         name: Name,
-        /// Each of them can act as any subject of the role.
+        /// The role's brokers, each of which can act as any of its subjects.
         brokers: Vec<Broker>,
     },
 }
@@ -62,7 +62,7 @@ impl Principal {
         name
     }
 
-    /// Whether it can use its rights now. A login role needs a broker that is not suspended.
+    /// Whether the principal can use its rights now. A login role needs a broker that is not suspended.
     #[must_use]
     pub fn can_act(&self) -> bool {
         match self {
@@ -76,25 +76,26 @@ impl Principal {
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Broker {
-    /// Its name.
+    /// The broker's name.
     pub name: Name,
-    /// Whether it has to be resumed first.
+    /// Whether the broker is suspended, and must be resumed first.
     pub is_suspended: bool,
 }
 
-/// What an owner has set up. Its tokens have its rights, as far as their ACL policies allow, which only its agent decides.
+/// What an owner has delegated. Its tokens have its rights within their ACL policies, which only its agent enforces.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Delegated {
-    /// All of its ACL policies, as the cluster stores their names.
+    /// All of the owner's ACL policies, as the cluster stores their names.
     pub policies: BTreeSet<Name>,
-    /// The policies of each of its auth roles, by `MOUNT/ROLE`.
+    /// The policies of each of the owner's auth roles, by `MOUNT/ROLE`.
     pub auth_roles: BTreeMap<String, BTreeSet<Name>>,
-    /// The policies of each of its external groups, by the group's name.
+    /// The policies of each of the owner's external groups, by the group's name.
     pub groups: BTreeMap<String, BTreeSet<Name>>,
-    /// Whether its policies may grant administration. Whoever may then write policies or roles has all of its rights.
+    /// Whether the owner's policies may grant administration. Whoever may then write policies or roles has all of its
+    /// rights.
     pub is_administered_by_policy: bool,
-    /// The subjects whose tokens wrote its auth mounts, roles and secret ids.
+    /// The subjects whose tokens wrote the owner's auth mounts, roles and secret ids.
     pub authors: BTreeSet<String>,
 }
 

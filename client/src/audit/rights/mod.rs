@@ -35,22 +35,22 @@ const ANY_SUBJECT: &str = ":*";
 /// The open decisions of each client or login role, by action.
 type Decisions = BTreeMap<Name, BTreeMap<String, Decision>>;
 
-/// What somebody might do: a [`Question`] about everybody.
+/// A [`Question`] about every principal, for [`Client::who_may`].
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Inquiry {
-    /// The names of actions, as policies have them. One of them is enough to be listed.
+    /// The names of actions, as policies spell them. A principal is listed if it may take any of them.
     pub actions: BTreeSet<String>,
-    /// The key that they are about, which for a secret is the one that protects it.
+    /// The key that the actions are on. For a secret, that is the key that protects it.
     pub key: Option<Name>,
-    /// When, milliseconds since 1970; none for now.
+    /// The time of the request, in milliseconds since 1970; `None` for now.
     pub at_ms: Option<u64>,
     /// Attributes of the request. The path of a secret or of a derived key is the attribute `path`.
     pub context: BTreeMap<String, String>,
 }
 
 impl Inquiry {
-    /// About these actions, now and without attributes.
+    /// An inquiry about these actions, now and without attributes.
     #[must_use]
     pub fn new(actions: &[&str], key: Option<&Name>) -> Self {
         let actions = actions.iter().map(|action| (*action).to_owned()).collect();
@@ -64,7 +64,7 @@ impl Inquiry {
 }
 
 impl From<Question> for Inquiry {
-    /// The same question about everybody.
+    /// Asks the question about everybody, not just its client.
     fn from(Question { action, key, at_ms, context, .. }: Question) -> Self {
         Self { actions: [action].into(), key, at_ms, context }
     }
@@ -72,12 +72,12 @@ impl From<Question> for Inquiry {
 
 /// What can keep a client or login role from using its rights.
 #[derive(Default)]
-struct Standing {
+struct Principals {
     suspended: BTreeSet<Name>,
     login_roles: BTreeMap<Name, LoginRole>,
 }
 
-impl Standing {
+impl Principals {
     async fn read(client: &Client) -> Result<Self, Error> {
         let (suspended, login_roles) = tokio::join!(client.suspended_clients(), client.login_roles());
         let login_roles = if_supported(login_roles)?.into_iter().map(|record| (record.role.name.clone(), record.role));
@@ -108,18 +108,20 @@ impl Standing {
 
 /// # Who may
 impl Client {
-    /// Everybody who may take one of some actions, and who could grant that right. It takes the role `auditor` on `*`.
+    /// Lists everybody who may take one of the inquiry's actions, and who could grant that right. Needs the role
+    /// `auditor` on `*`.
     ///
     /// # Errors
-    /// `not_found` and `invalid_argument` naming what there is not, and what the table has for reads.
+    /// `not_found` and `invalid_argument` naming what does not exist, and the [general errors](Client#the-error-table)
+    /// of a read.
     pub async fn who_may(&self, inquiry: &Inquiry) -> Result<WhoMay, Error> {
-        let (standing, listed) = tokio::join!(Standing::read(self), self.listed_users(inquiry));
+        let (principals, listed) = tokio::join!(Principals::read(self), self.listed_users(inquiry));
         let listed = listed?;
         let mut answer = WhoMay::default();
-        let standing = match standing {
+        let principals = match principals {
             Err(error) if error.code() == ErrorCode::PermissionDenied => {
                 answer.gaps.push(format!("brokers and suspensions are not shown: {error}"));
-                Standing::default()
+                Principals::default()
             }
             read => read?,
         };
@@ -132,13 +134,13 @@ impl Client {
             read => Some(read?),
         };
         match listed {
-            Some(listed) => answer.add_listed(listed, inquiry, &standing),
+            Some(listed) => answer.add_listed(listed, inquiry, &principals),
             None => {
                 let clients = self.decide_for_clients(inquiry).await?;
-                answer.permitted.extend(entitled(clients, |name| standing.client(name)));
-                if let Some(rulebook) = rulebook.as_ref().filter(|_| !standing.login_roles.is_empty()) {
-                    let roles = rulebook.decide_for_login_roles(self, inquiry, &standing, &mut answer.gaps).await?;
-                    answer.permitted.extend(entitled(roles, |name| standing.login_role(name)));
+                answer.permitted.extend(entitled(clients, |name| principals.client(name)));
+                if let Some(rulebook) = rulebook.as_ref().filter(|_| !principals.login_roles.is_empty()) {
+                    let roles = rulebook.decide_for_login_roles(self, inquiry, &principals, &mut answer.gaps).await?;
+                    answer.permitted.extend(entitled(roles, |name| principals.login_role(name)));
                 }
             }
         }
@@ -146,7 +148,7 @@ impl Client {
             self.add_delegations(inquiry, &rulebook, &mut answer).await?;
             let mut grantors = self.grantors(inquiry, &rulebook).await?;
             grantors.retain(|name, _| !answer.is_unconditional(name, inquiry));
-            answer.grantors.extend(entitled(grantors, |name| standing.client(name)));
+            answer.grantors.extend(entitled(grantors, |name| principals.client(name)));
             answer.approvers = rulebook.members_of(&answer.approving_groups());
         }
         Ok(answer)
@@ -156,12 +158,14 @@ impl Client {
     /// not suspended. [`Client::who_may`] lists those too, and more. Needs state version 3.
     ///
     /// # Errors
-    /// `not_found`, and what the table has for reads.
+    /// `not_found`, and the [general errors](Client#the-error-table) of a read.
     pub async fn key_users(&self, key: &Name) -> Result<KeyUsers, Error> {
-        let (found, standing) = tokio::join!(self.list_users(key), Standing::read(self));
+        let (found, principals) = tokio::join!(self.list_users(key), Principals::read(self));
         let mut found = found?;
-        match standing {
-            Ok(standing) => found.users.retain(|user| standing.labelled(&user.label).is_some_and(|one| one.can_act())),
+        match principals {
+            Ok(principals) => {
+                found.users.retain(|user| principals.labelled(&user.label).is_some_and(|one| one.can_act()))
+            }
             Err(error) if error.code() == ErrorCode::PermissionDenied => found.is_complete = false,
             Err(error) => return Err(error),
         }
@@ -180,9 +184,7 @@ impl Client {
         let Some(key) = inquiry.key.as_ref().filter(|_| is_plain_use) else { return Ok(None) };
         let found = if_supported(self.with_context(inquiry.context.clone()).list_users(key).await.map(Some))?;
         // It has only the uses that fit the key's purpose.
-        let has_action =
-            |found: &KeyUsers, action: &String| found.users.iter().any(|one| one.uses.contains_key(action));
-        Ok(found.filter(|found| found.is_complete && inquiry.actions.iter().any(|action| has_action(found, action))))
+        Ok(found.filter(|found| found.is_complete && inquiry.actions.iter().any(|action| lists_action(found, action))))
     }
 
     async fn decide_for_clients(&self, inquiry: &Inquiry) -> Result<Decisions, Error> {
@@ -252,10 +254,10 @@ impl Client {
 }
 
 impl WhoMay {
-    fn add_listed(&mut self, listed: KeyUsers, inquiry: &Inquiry, standing: &Standing) {
+    fn add_listed(&mut self, listed: KeyUsers, inquiry: &Inquiry, principals: &Principals) {
         for mut user in listed.users {
             user.uses.retain(|action, _| inquiry.actions.contains(action));
-            let principal = standing.labelled(&user.label).filter(|_| !user.uses.is_empty());
+            let principal = principals.labelled(&user.label).filter(|_| !user.uses.is_empty());
             self.permitted.extend(principal.map(|principal| Entitled { principal, actions: user.uses }));
         }
         self.permitted.sort_by_key(|one| matches!(one.principal, Principal::LoginRole { .. }));
@@ -263,18 +265,23 @@ impl WhoMay {
 
     /// Whether a client may take every action without anybody's approval.
     fn is_unconditional(&self, client: &Name, inquiry: &Inquiry) -> bool {
-        let has_all = |one: &Entitled| {
-            inquiry.actions.iter().all(|action| one.actions.get(action).is_some_and(|decision| decision.permitted))
-        };
-        self.permitted
-            .iter()
-            .any(|one| matches!(&one.principal, Principal::Client { name, .. } if name == client) && has_all(one))
+        self.permitted.iter().any(|one| {
+            matches!(&one.principal, Principal::Client { name, .. } if name == client) && permits_all(one, inquiry)
+        })
     }
 
     fn approving_groups(&self) -> BTreeSet<Name> {
         let decisions = self.permitted.iter().chain(&self.grantors).flat_map(|one| one.actions.values());
         decisions.flat_map(|decision| &decision.approvals).map(|approval| approval.group.clone()).collect()
     }
+}
+
+fn lists_action(listed: &KeyUsers, action: &str) -> bool {
+    listed.users.iter().any(|user| user.uses.contains_key(action))
+}
+
+fn permits_all(entitled: &Entitled, inquiry: &Inquiry) -> bool {
+    inquiry.actions.iter().all(|action| entitled.actions.get(action).is_some_and(|decision| decision.permitted))
 }
 
 fn open_decisions(decided: Vec<(Question, Decision)>) -> Decisions {

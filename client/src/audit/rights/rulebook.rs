@@ -1,5 +1,5 @@
-//! Evaluates the cluster's policies here: for login roles, about which it answers only in its list of a key's users, and for the
-//! changes of rules, which would take several questions for each client.
+//! Evaluates the cluster's policies locally. That is needed for login roles, which the cluster decides only in its list
+//! of a key's users, and for rule changes, which would take several queries for each client.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use symbolon_protocol::state::view::KeyView;
 use symbolon_protocol::table::StoreFault;
 use tokio::sync::Semaphore;
 
-use super::{Decisions, Inquiry, Standing, open_decisions};
+use super::{Decisions, Inquiry, Principals, open_decisions};
 use crate::access::logins::LoginRole;
 use crate::access::policies::Question;
 use crate::access::registry::Registered;
@@ -53,32 +53,26 @@ impl Rulebook {
     }
 
     pub(super) fn members_of(&self, groups: &BTreeSet<Name>) -> BTreeMap<Name, BTreeSet<Name>> {
-        let members = |group: &Name| {
-            self.clients
-                .iter()
-                .filter(|one| one.access.groups.contains(group))
-                .map(|one| one.record.name.clone())
-                .collect()
-        };
-        groups.iter().map(|group| (group.clone(), members(group))).collect()
+        groups.iter().map(|group| (group.clone(), self.members(group))).collect()
+    }
+
+    fn members(&self, group: &Name) -> BTreeSet<Name> {
+        let members = self.clients.iter().filter(|one| one.access.groups.contains(group));
+        members.map(|one| one.record.name.clone()).collect()
     }
 
     /// The clients that may change roles, groups or policies, at the time of the inquiry.
     pub(super) async fn rule_changers(&self, inquiry: &Inquiry) -> Result<Decisions, Error> {
-        let candidate = |Registered { record, access }: &Registered| {
-            let asker =
-                Asker { name: record.name.clone(), groups: access.groups.clone(), grants: record.grants.clone() };
-            (record.name.clone(), (asker, BTreeSet::new()))
-        };
+        let clients = self.clients.iter().map(|one| (one.record.name.clone(), without_data_grants(one))).collect();
         let changes = Inquiry { at_ms: inquiry.at_ms, ..Inquiry::new(&RULE_CHANGES, None) };
-        self.decide(self.clients.iter().map(candidate).collect(), changes, Subject::Cluster(self.cluster.clone())).await
+        self.decide(clients, changes, Subject::Cluster(self.cluster.clone())).await
     }
 
     pub(super) async fn decide_for_login_roles(
         &self,
         client: &Client,
         inquiry: &Inquiry,
-        standing: &Standing,
+        principals: &Principals,
         gaps: &mut Vec<String>,
     ) -> Result<Decisions, Error> {
         let subject = match &inquiry.key {
@@ -98,7 +92,7 @@ impl Rulebook {
                 "if an agent made key `{key}` for another key, login roles have that one's rights on it"
             ));
         }
-        let roles = standing.login_roles.values().map(|role| Ok((role.name.clone(), any_subject(role)?)));
+        let roles = principals.login_roles.values().map(|role| Ok((role.name.clone(), any_subject(role)?)));
         let roles = roles.collect::<Result<_, Refusal>>()?;
         self.decide(roles, inquiry.clone(), subject).await
     }
@@ -110,7 +104,7 @@ impl Rulebook {
         subject: Subject,
     ) -> Result<Decisions, Error> {
         let policies = Arc::clone(&self.policies);
-        let decide_all = move || {
+        in_background(move || {
             let mut decided = Vec::new();
             for (name, candidate) in &all {
                 for question in inquiry.actions.iter().map(|action| inquiry.question(name, action)) {
@@ -119,8 +113,8 @@ impl Rulebook {
                 }
             }
             Ok(open_decisions(decided))
-        };
-        in_background(decide_all).await
+        })
+        .await
     }
 }
 
@@ -140,6 +134,12 @@ async fn in_background<T: Send + 'static>(
 
 fn unreadable(fault: StoreFault) -> Error {
     Error::new(ErrorCode::Unsupported, format!("the policies cannot be read: {fault}"))
+}
+
+/// What policies see of a client that changes the rules, for which roles on data and secrets do not matter.
+fn without_data_grants(Registered { record, access }: &Registered) -> Candidate {
+    let asker = Asker { name: record.name.clone(), groups: access.groups.clone(), grants: record.grants.clone() };
+    (asker, BTreeSet::new())
 }
 
 /// What policies see of a session of this role.
@@ -166,7 +166,7 @@ fn facts(view: KeyView) -> KeyFacts {
     facts.for_purpose(view.id.purpose()).with_suite(view.id.suite()).with_origin(view.id.origin())
 }
 
-/// What a cluster with these policies answers to a question, if no secret is shared with the asker.
+/// Decides a question locally, as a cluster with these policies would if no secret is shared with the asker.
 ///
 /// # Errors
 /// `unsupported` if the policies cannot be evaluated.
@@ -185,9 +185,11 @@ pub fn decide_offline(
     let circumstances = Circumstances { time_ms, payload, messages: 1, attributes: context, with_factor: false };
     let path = context.get(PATH).map(String::as_str);
     let target = if is_about_secret(action) { path } else { key.as_ref().map(Name::as_str) };
-    let applies = |grant: &&DataGrant| {
-        grant.role.is_for_secrets() == is_about_secret(action) && target.is_some_and(|target| grant.covers(target))
-    };
-    let roles = data_grants.iter().filter(applies).map(|grant| grant.role).collect();
+    let roles = data_grants.iter().filter(|grant| applies(grant, action, target)).map(|grant| grant.role).collect();
     Ok(policies.case_with((asker, &roles), action, subject).map_err(unreadable)?.decide_at(&circumstances, path))
+}
+
+/// Whether a grant applies to `action` on `target`, which is the path of a secret or the name of a key.
+fn applies(grant: &DataGrant, action: &str, target: Option<&str>) -> bool {
+    grant.role.is_for_secrets() == is_about_secret(action) && target.is_some_and(|target| grant.covers(target))
 }

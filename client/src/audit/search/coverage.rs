@@ -16,14 +16,14 @@ use super::source::{Source, Span};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct Period {
-    /// 0 stands for the start of the cluster.
+    /// The start; 0 stands for the start of the cluster.
     pub from_ms: u64,
-    /// [`u64::MAX`] stands for now.
+    /// The end; [`u64::MAX`] stands for now.
     pub until_ms: u64,
 }
 
 impl Period {
-    /// Whether it includes a time.
+    /// Whether the period includes a time.
     #[must_use]
     pub const fn contains(&self, time_ms: u64) -> bool {
         self.from_ms <= time_ms && time_ms <= self.until_ms
@@ -99,11 +99,11 @@ impl fmt::Display for GapCause {
 pub struct Gap {
     /// The node.
     pub node: NodeId,
-    /// Its name, which a later node may have too.
+    /// The node's name, which a later node may have too.
     pub node_name: Name,
     /// When the unseen records were written.
     pub period: Period,
-    /// Why they were not seen.
+    /// Why the records were not seen.
     pub cause: GapCause,
 }
 
@@ -161,7 +161,8 @@ pub struct Coverage {
     pub gaps: Vec<Gap>,
     /// The periods in which two or more nodes have a gap, so that uses may be missing.
     pub blind_periods: Vec<Period>,
-    /// The records that a search by client or subject left out, because nobody remembers whose identity signed them.
+    /// The number of records that a search by client or subject left out, because the owner of their identity is no
+    /// longer known.
     pub unnamed_records: u64,
     /// Further reasons not to rely on the result.
     pub doubts: Vec<Doubt>,
@@ -193,7 +194,8 @@ impl Coverage {
         Self { gaps, blind_periods, unnamed_records, doubts: Vec::new() }
     }
 
-    /// Whether the result has every successful use that matches. With a gap, that takes the other nodes to be honest.
+    /// Whether the result has every successful use that matches. With a gap, this assumes that the other nodes are
+    /// honest.
     #[must_use]
     pub const fn is_complete(&self) -> bool {
         self.blind_periods.is_empty() && self.unnamed_records == 0 && self.doubts.is_empty()

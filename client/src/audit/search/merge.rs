@@ -57,9 +57,9 @@ impl Sighting {
 /// Takes records in order of time, and holds each request until it has expired: no node records it after that.
 #[derive(Default)]
 pub(super) struct Merge {
-    /// By the digest of the request, since a client can use one id twice.
+    /// The uses that await records from further nodes, by request digest, since a client can use one id twice.
     waiting: BTreeMap<Digest, Use>,
-    /// Their expiries and digests, in order of arrival.
+    /// The expiries and digests of the waiting uses, in order of arrival.
     queue: VecDeque<(u64, Digest)>,
     now_ms: u64,
 }

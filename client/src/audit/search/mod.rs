@@ -33,7 +33,7 @@ use crate::transport::client::Client;
 use crate::transport::link::Link;
 
 /// How long a search waits for a connection, or for a majority that it can do without.
-const PATIENCE: Duration = Duration::from_secs(3);
+const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Selects uses. A use must match every field that is set.
 #[derive(Debug, Clone, Default)]
@@ -112,7 +112,8 @@ pub struct UseSearch {
 impl Client {
     /// Begins to search the usage logs of all nodes, and the files of [`Client::archive_usage_log`] at these paths.
     ///
-    /// A node that cannot be read is no error, but a gap: check [`UseSearch::coverage`] before you rely on what is not there.
+    /// A node that cannot be read is a gap, not an error: check [`UseSearch::coverage`] before you rely on the absence
+    /// of a use.
     ///
     /// # Errors
     /// `invalid_argument` for a filter that could never match, `not_found` for an unknown key, client or token, those of
@@ -120,8 +121,8 @@ impl Client {
     pub async fn search_uses(&self, filter: &UseFilter, archives: &[PathBuf]) -> Result<UseSearch, Error> {
         let mut wanted = filter.checked()?;
         let mut sources = archives.iter().map(|path| Source::archive(self, path)).collect::<Result<Vec<_>, _>>()?;
-        let hasty = self.with_deadline(self.deadline().min(PATIENCE));
-        let links = hasty.links_to_latest_members().await?;
+        let with_node_timeout = self.with_deadline(self.deadline().min(NODE_TIMEOUT));
+        let links = with_node_timeout.links_to_latest_members().await?;
         let departed = self.list_members().await?.departed;
         sources.extend(links.iter().filter_map(|link| Source::node(self, link)));
         let left_out = roster::named(&self.members().members, &filter.without)?;
@@ -129,10 +130,10 @@ impl Client {
             .iter_mut()
             .filter(|source| source.is_node() && left_out.contains(&source.node))
             .for_each(Source::leave_out);
-        let mut names = Names::new(self, hasty.deadline(), links, wanted.since_ms, filter.token);
+        let mut names = Names::new(self, with_node_timeout.deadline(), links, wanted.since_ms, filter.token);
         let restore_doubt = names.doubt_about_restore().await;
         if let Some(name) = &filter.key {
-            let id = hasty.searched_key(name).await?;
+            let id = with_node_timeout.searched_key(name).await?;
             names.add_key(id, name);
             wanted.key = Some(id);
         }
@@ -213,7 +214,8 @@ impl UseSearch {
         Coverage { doubts: doubts.collect(), ..Coverage::new(gaps, &self.filter, self.unnamed_records) }
     }
 
-    /// The node that the search waits for, if it is only one. A lying node can keep it waiting: see [`UseFilter::without`].
+    /// The node that the search waits for, if it is only one. A Byzantine node can keep it waiting: see
+    /// [`UseFilter::without`].
     #[must_use]
     pub fn waits_for(&self) -> Option<NodeId> {
         match Vec::from_iter(self.sources.iter().filter(|source| source.must_be_read())).as_slice() {

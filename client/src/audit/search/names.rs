@@ -1,4 +1,5 @@
-//! Names the identities and keys of a search: from the tables where they remember, and otherwise from the history.
+//! Finds the names of the identities and keys in a search: in the replicated state if it still has them, and otherwise
+//! in the history.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,32 +27,32 @@ const CACHED_IDENTITIES: usize = 50_000;
 /// How the tables can be asked.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Tables {
-    /// About any identity or key.
+    /// The cluster can name any identity or key.
     Identify,
-    /// Only for the list of clients.
+    /// The cluster can only list its clients.
     ListClients,
-    /// For nothing more.
+    /// The cluster can name nothing more.
     Exhausted,
 }
 
 pub(super) struct Names {
     client: Client,
     /// How long a majority gets to answer.
-    patience: Duration,
+    timeout: Duration,
     links: Vec<Link>,
     since_ms: u64,
     token: Option<PublicKey>,
     tables: Tables,
     tenures: BTreeMap<PublicKey, Vec<Tenure>>,
     keys: BTreeMap<KeyId, Option<Name>>,
-    /// Read when it is first needed, because that takes the whole history.
+    /// The names from the history. They are read only when first needed, because that reads the whole history.
     registry: Option<Registry>,
 }
 
 impl Names {
     pub(super) fn new(
         client: &Client,
-        patience: Duration,
+        timeout: Duration,
         links: Vec<Link>,
         since_ms: u64,
         token: Option<PublicKey>,
@@ -59,7 +60,7 @@ impl Names {
         let can_identify = links.iter().any(|link| link.state_version() >= STATE_VERSION_5);
         Self {
             client: client.twin(),
-            patience,
+            timeout,
             links,
             since_ms,
             token,
@@ -92,7 +93,7 @@ impl Names {
 
     /// The token, the sessions that it opened, and theirs. Refuses one that the cluster surely never had.
     pub(super) async fn family(&mut self, token: PublicKey) -> Result<BTreeSet<PublicKey>, Error> {
-        let is_in_tables = match self.ask_tables([token].into(), BTreeSet::new(), self.patience).await {
+        let is_in_tables = match self.ask_tables([token].into(), BTreeSet::new(), self.timeout).await {
             Ok(known) => known.identities.values().any(|tenures| !tenures.is_empty()),
             Err(error) if error.code() == ErrorCode::PermissionDenied => return Err(error),
             // It may be a restored client, which the history does not name.
@@ -135,7 +136,7 @@ impl Names {
         }
         if self.tables == Tables::ListClients {
             self.tables = Tables::Exhausted;
-            for client in self.client.with_deadline(self.patience).all_clients().await.unwrap_or_default() {
+            for client in self.client.with_deadline(self.timeout).all_clients().await.unwrap_or_default() {
                 let tenure = Tenure { actor: Actor::Client(client.name), from_ms: client.added_ms, until_ms: u64::MAX };
                 self.tenures.insert(client.key, vec![tenure]);
             }
@@ -182,7 +183,7 @@ impl Names {
         while !new_identities.is_empty() || !new_keys.is_empty() {
             let identities = std::iter::from_fn(|| new_identities.pop_first()).take(LISTED_IDS).collect();
             let keys: BTreeSet<KeyId> = std::iter::from_fn(|| new_keys.pop_first()).take(LISTED_IDS).collect();
-            let mut answer = self.ask_tables(identities, keys.clone(), self.patience).await?;
+            let mut answer = self.ask_tables(identities, keys.clone(), self.timeout).await?;
             self.keys.extend(keys.into_iter().map(|id| (id, answer.keys.remove(&id))));
             self.tenures.append(&mut answer.identities);
         }
@@ -193,12 +194,12 @@ impl Names {
         &self,
         identities: BTreeSet<PublicKey>,
         keys: BTreeSet<KeyId>,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Identified, Error> {
         if self.tables != Tables::Identify {
-            return Err(Error::new(ErrorCode::Unsupported, "the tables cannot name identities"));
+            return Err(Error::new(ErrorCode::Unsupported, "the cluster cannot look up the names of identities"));
         }
-        let client = self.client.with_deadline(patience);
+        let client = self.client.with_deadline(timeout);
         client.query_majority("list of requesters", client.prepare(UsageCommand::Identify { identities, keys })?).await
     }
 
@@ -206,7 +207,7 @@ impl Names {
         let registry = match self.registry.take() {
             Some(registry) => registry,
             None => {
-                Registry::read(&self.client.with_deadline(self.patience), &self.links, self.since_ms, self.token).await
+                Registry::read(&self.client.with_deadline(self.timeout), &self.links, self.since_ms, self.token).await
             }
         };
         self.registry.insert(registry)

@@ -14,9 +14,9 @@ use symbolon_protocol::request::{Action, Command, RequestBody, SecretPath};
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Use {
-    /// The time of its first record, in milliseconds since 1970.
+    /// The time of the request's first record, in milliseconds since 1970.
     pub time_ms: u64,
-    /// The id that its client chose.
+    /// The request id, which the client chose.
     pub request: RequestId,
     /// The name that the client had then. For a session, the client whose rights it had.
     pub client: Option<Name>,
@@ -24,15 +24,15 @@ pub struct Use {
     pub subject: Option<String>,
     /// The accessor, if a session made the request.
     pub token: Option<PublicKey>,
-    /// What it asked for, such as `sign`.
+    /// The requested action, such as `sign`.
     pub action: &'static str,
     /// The id of the key.
     pub key_id: Option<KeyId>,
-    /// The name of that key.
+    /// The name of the key.
     pub key: Option<Name>,
     /// The version that was used.
     pub version: Option<KeyVersion>,
-    /// What it was about.
+    /// What the request was about.
     pub details: UseDetails,
     /// The nodes that recorded a contribution.
     pub granted_by: BTreeSet<NodeId>,
@@ -49,7 +49,7 @@ impl Use {
         !self.granted_by.is_empty()
     }
 
-    /// Who made it, for people: a subject, a client, or else the identity.
+    /// Who made the request, for display: a subject, a client, or else the identity.
     #[must_use]
     pub fn who(&self) -> String {
         let name = self.subject.clone().or_else(|| self.client.as_ref().map(Name::to_string));
@@ -70,11 +70,11 @@ impl Use {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct UseDetails {
-    /// The public key that signed it.
+    /// The public key that signed the request.
     pub identity: PublicKey,
     /// The path of the secret.
     pub secret: Option<SecretPath>,
-    /// The version of that secret.
+    /// The version of the secret.
     pub secret_version: Option<u32>,
     /// The path of a derived key.
     pub derivation_path: Option<String>,

@@ -149,7 +149,7 @@ impl Page {
 struct NodeReader {
     link: Link,
     next: u64,
-    /// The newest record when the search began. It ends there, however busy the node is.
+    /// The newest record when the search began. The search ends there, however busy the node is.
     newest: Option<u64>,
     span: Span,
     chain: Option<Chain>,

@@ -54,18 +54,18 @@ pub(super) struct Due {
     created_ms: u64,
     /// Why the last try failed.
     reason: Option<String>,
-    /// The reason that the operator was told last.
+    /// The reason that was last reported to the operator.
     told: Option<String>,
 }
 
 /// A version of an included key that is not written.
 #[derive(Debug, Clone)]
 pub struct LeftOut {
-    /// Its key.
+    /// The key's name.
     pub key: Name,
-    /// Its number.
+    /// The version's number.
     pub version: KeyVersion,
-    /// Why.
+    /// Why the version is not written.
     pub reason: String,
 }
 
@@ -198,7 +198,7 @@ impl Service<'_> {
             let command = ServiceCommand::Offers { session, versions: batch.to_vec() };
             let offers: Vec<Offer> = self.ask_in_turn("list of offers", command).await?;
             if offers.len() != batch.len() {
-                return Err(bad("answers for other versions than it was asked for").into());
+                return Err(bad("returned other key versions than those requested").into());
             }
             for (id, offer) in batch.iter().zip(offers) {
                 match offer {
@@ -239,7 +239,7 @@ impl Service<'_> {
     /// Asks for the approvals that a key needs.
     async fn propose(&self, id: &KeyId) -> Result<(), String> {
         let name = self.keys.get(id).map(|key| key.name.clone()).ok_or_else(String::new)?;
-        match self.client.order_command(ServiceCommand::BeginFor(name)).await {
+        match self.client.commit_command(ServiceCommand::BeginFor(name)).await {
             Err(error) if error.proposal().is_none() => Err(error.message().to_owned()),
             Ok(_) | Err(_) => Ok(()),
         }
@@ -312,7 +312,7 @@ impl Service<'_> {
 
 fn shortfall(stored: usize, wanted: usize) -> String {
     match stored {
-        0 => "too few of its holders deal".to_owned(),
+        0 => "too few of its holders dealt their shares".to_owned(),
         _ => format!("it is degraded: {stored} holders have dealt it, and {wanted} should"),
     }
 }

@@ -32,7 +32,7 @@ use crate::trust::bad;
 const RENEWAL: Duration = Duration::from_millis(WINDOW_MS / 2);
 const SHORT_LIFE: Duration = Duration::from_secs(5);
 
-/// How a service runs.
+/// The options of a backup service.
 #[derive(Debug, Clone)]
 pub struct ServiceOptions {
     /// The interval between full snapshots.
@@ -43,7 +43,7 @@ pub struct ServiceOptions {
     pub without: Vec<Name>,
 }
 
-/// Something that the operator should read.
+/// A message from the backup service to its operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Notice {
     /// Progress.
@@ -54,7 +54,7 @@ pub enum Notice {
 
 struct Session {
     id: Digest,
-    /// The entry that opened it; 0 if an approval did.
+    /// The log index that opened the session; 0 if an approval did.
     index: u64,
     opened: Instant,
 }
@@ -62,7 +62,7 @@ struct Session {
 /// What the service remembers of a key.
 struct KnownKey {
     name: Name,
-    /// Whether it protects data and is neither included nor excluded.
+    /// Whether the key protects data and is neither included nor excluded.
     lacks_inclusion: bool,
     included_from_ms: Option<u64>,
     /// The versions that are not destroyed, each with the time of its creation.
@@ -86,22 +86,22 @@ pub struct Service<'a> {
     keys: BTreeMap<KeyId, KnownKey>,
     stored: BTreeMap<VersionId, Vec<StoredSet>>,
     due: BTreeMap<VersionId, Due>,
-    /// What the cluster does not know yet.
+    /// The written dealings that are not reported to the cluster yet.
     unreported: Vec<WrittenDealings>,
-    /// The entry of its last report; `None` before the first.
+    /// The log index of the service's last report; `None` before the first.
     reported_index: Option<u64>,
     /// Whether the folder must be compared with the cluster's records, and pruned.
     needs_reconciling: bool,
-    /// When it last looked for missing files.
+    /// When the service last looked for missing files.
     files_checked: Instant,
-    /// Counts questions, which go to each voter in turn.
+    /// Counts queries, which go to each voter in turn.
     turn: usize,
     /// The nodes that did not answer in time.
     silent_since: RefCell<BTreeMap<NodeId, Instant>>,
 }
 
 impl<'a> Service<'a> {
-    /// Reads what the folder holds.
+    /// Opens the backup folder, and reads what it holds.
     ///
     /// # Errors
     /// `wrong_cluster` if it is the folder of another cluster or of another history of this one, and `not_found` for an unknown node in the options.
@@ -220,9 +220,9 @@ impl<'a> Service<'a> {
         self.client.custody_record().await?;
         let request = self.client.prepare(ServiceCommand::Begin)?;
         let id = request.digest();
-        let ordered = self.client.order(request, None, None).await;
-        self.proposal = ordered.as_ref().err().and_then(Error::proposal).map(|proposal| (proposal, Instant::now()));
-        Ok((id, ordered?.index))
+        let committed = self.client.commit(request, None, None).await;
+        self.proposal = committed.as_ref().err().and_then(Error::proposal).map(|proposal| (proposal, Instant::now()));
+        Ok((id, committed?.index))
     }
 
     /// Tells the cluster what is on disk, which promotes staged versions.
@@ -231,13 +231,13 @@ impl<'a> Service<'a> {
         while self.reported_index < Some(through) || !self.unreported.is_empty() {
             let dealings: Vec<_> = self.unreported.iter().take(BATCH).copied().collect();
             let count = dealings.len();
-            match self.client.order_command(ServiceCommand::Written { session, through, dealings }).await {
+            match self.client.commit_command(ServiceCommand::Written { session, through, dealings }).await {
                 // The cluster has not reached the folder's last entry.
                 Err(error) if error.code() == ErrorCode::InvalidArgument => {
                     self.forget_chain();
                     return Err(Error::new(ErrorCode::WrongState, error.message()));
                 }
-                ordered => ordered?,
+                committed => committed?,
             };
             self.unreported.drain(..count);
             self.reported_index = Some(through);
@@ -255,7 +255,7 @@ impl<'a> Service<'a> {
                 self.client.prepare(ServiceCommand::ShowDealings(batch.iter().map(|set| set.version).collect()))?;
             let recorded: Vec<Vec<DealingsRecord>> = self.client.query_majority("list of dealings", request).await?;
             if recorded.len() != batch.len() {
-                return Err(bad("answers for other versions than it was asked for").into());
+                return Err(bad("returned other key versions than those requested").into());
             }
             let is_gone = |id: &VersionId, record: &DealingsRecord| {
                 self.stored.get(id).into_iter().flatten().all(|set| set.report.digest != record.digest)

@@ -16,7 +16,7 @@ use crate::transport::call::unconfirmed::Unconfirmed;
 
 /// How long one node may take to answer a small question.
 const NODE_DEADLINE: Duration = Duration::from_secs(3);
-/// The same for a node that has let that time pass, and how long that is held against it.
+/// The deadline for a node that recently missed [`NODE_DEADLINE`].
 const SILENT_DEADLINE: Duration = Duration::from_millis(300);
 const SILENT_FOR: Duration = Duration::from_secs(30);
 

@@ -33,9 +33,9 @@ pub(super) struct Cursor {
     pub(super) root: Digest,
     /// State time at `index`.
     pub(super) time_ms: u64,
-    /// When its full snapshot was taken, in state time.
+    /// When the chain's full snapshot was taken, in state time.
     full_ms: u64,
-    /// Its full snapshot, then its parts.
+    /// The chain's full snapshot, then its parts.
     files: Vec<PathBuf>,
     part_bytes: u64,
     /// The changes of membership that its last file proves.
@@ -120,9 +120,9 @@ impl Service<'_> {
         Ok(Some((cursor, chain.state)))
     }
 
-    /// Makes the next file a full snapshot, because the cluster does not know that the chain was written: the service was
-    /// killed before its report, or the nodes were rolled back. One node's word is enough for that. The voters sign the
-    /// snapshot, and only that can close the folder.
+    /// Makes the next file a full snapshot, because the cluster does not know that the chain was written: the service
+    /// was killed before its report, or the nodes were rolled back. One node's claim is enough for that. The voters
+    /// sign the snapshot, and only that can close the folder.
     pub(super) fn forget_chain(&mut self) {
         self.cursor = None;
         self.reported_index = None;
@@ -136,7 +136,7 @@ impl Service<'_> {
                 {
                     let folder = self.folder.root().display();
                     let name = &key.saved.record.name;
-                    let message = format!("{folder} has another version {number} of key `{name}` than the cluster");
+                    let message = format!("version {number} of key `{name}` in {folder} differs from the cluster's");
                     return Err(self.folder.close_after_rollback(message));
                 }
             }

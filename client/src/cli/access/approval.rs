@@ -8,7 +8,8 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use symbolon_client::describe::names::names;
 use symbolon_client::describe::proposal::{
-    difference, headline, justification, key_told, marked_requester, needed, requester, side_effects, standing, what,
+    difference, headline, justification, key_told, marked_requester, needed, requester, side_effects, status_lines,
+    what,
 };
 use symbolon_client::{Client, Error, Said};
 use symbolon_protocol::error::ErrorCode;
@@ -36,7 +37,7 @@ pub(crate) enum Command {
         #[arg(long)]
         all: bool,
     },
-    /// Go through all that waits for your vote: see each change, then approve, reject or skip it
+    /// Review each change that waits for your vote, and approve, reject or skip it
     Review,
     /// Show exactly what a change will do and who has approved it
     Show(Show),
@@ -109,7 +110,7 @@ fn lacks(missing: &BTreeMap<Name, u8>) -> String {
     let groups: Vec<String> = missing.iter().map(|(group, more)| format!("{more} more of {group}")).collect();
     match missing.values().map(|more| u32::from(*more)).sum::<u32>() {
         // Participants of a ceremony are in no group.
-        0 => "`symbolon approval show` tells who else has".to_owned(),
+        0 => "`symbolon approval show` lists who else has voted".to_owned(),
         1 => format!("{} is needed", groups.concat()),
         _ => format!("{} are needed", groups.join(" and ")),
     }
@@ -183,7 +184,7 @@ async fn present(context: &Context, client: &Client, proposal: &Proposal) -> Don
     }
     warn_of_side_effects(context, client, proposal, &details).await;
     details.justification.iter().try_for_each(|text| out.line(&justification(text)))?;
-    standing(proposal).iter().try_for_each(|line| out.line(line))
+    status_lines(proposal).iter().try_for_each(|line| out.line(line))
 }
 
 /// An approver sees only the digests of what is to be signed.
@@ -256,7 +257,7 @@ async fn speak(context: &Context, digest: &str, word: Word) -> Done {
         let message = format!("an approval requires at least {SAFE_DIGITS} digits of the digest");
         return usage(message, "`symbolon approval show` prints the full digest");
     }
-    // The last approval may take a right away.
+    // The last approval may withdraw a right.
     let client = context.client(if word == Word::Approve { BARRIER_DEADLINE } else { DEADLINE }).await?;
     let proposal = client.any_proposal(digest).await?;
     if word == Word::Approve && !context.out.is_json() {

@@ -8,7 +8,7 @@ use crate::cli::common::context::Context;
 use crate::cli::common::enforcement::enforced;
 use crate::cli::common::out::Done;
 
-/// Tells of a change of who may do what, and how far what it takes away is gone.
+/// Reports a change to access rights, and how far any withdrawal is enforced.
 pub(crate) fn changed(context: &Context, client: &Client, name: &Name, change: &AccessChange, text: &str) -> Done {
     let enforcement = change.enforcement.as_ref();
     if context.out.is_json() {

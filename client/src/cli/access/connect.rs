@@ -17,10 +17,10 @@ use crate::cli::common::parse;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Any node's address for clients; the default port is 7401
+    /// Client address of any node; the default port is 7401
     #[arg(value_name = "HOST[:PORT]", value_parser = bootstrap::parse_host)]
     host: String,
-    /// The whole cluster id, from somebody you trust: it alone authenticates the cluster
+    /// Full cluster id. Get it from a trusted source: nothing else authenticates the cluster
     #[arg(long, value_name = "ID", value_parser = bootstrap::parse_cluster_id)]
     cluster: ClusterId,
     /// Client name to ask for [default: yours in the genesis file, or your user name]

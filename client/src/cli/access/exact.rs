@@ -8,7 +8,7 @@ const SEVERAL: &str = "give each subject as an argument of its own, without comm
 /// Text without the blanks and invisible characters that copying adds.
 pub(crate) fn text(given: &str) -> Result<String, &'static str> {
     if given.trim() != given {
-        return Err("it starts or ends with a blank, which would have to match too");
+        return Err("it starts or ends with a space, which would have to match too");
     }
     if escape::line(given) != given {
         return Err("it has an invisible character, which would have to match too");
@@ -28,10 +28,10 @@ pub(crate) fn issuer(given: &str) -> Result<String, &'static str> {
 pub(crate) fn undiscoverable(issuer: &str) -> Option<String> {
     let remedy = "give each broker a [[login.issuer]] for it, with `keys_url` or `keys_file`";
     let is_usable = issuer.starts_with("https://") || Web::default().receiver(issuer).is_ok();
-    (!is_usable).then(|| format!("`{issuer}` is no https URL, so its keys cannot be discovered: {remedy}"))
+    (!is_usable).then(|| format!("`{issuer}` is not an https URL, so its keys cannot be discovered: {remedy}"))
 }
 
-/// One of the subjects that a client logs in as.
+/// Parses a subject that a client logs in as.
 pub(crate) fn subject(given: &str) -> Result<String, &'static str> {
     if given.contains('*') {
         return Err("a subject is matched exactly, without wildcards");
@@ -45,7 +45,7 @@ pub(crate) fn subject(given: &str) -> Result<String, &'static str> {
     text(given)
 }
 
-/// It starts with an attribute, as in `CN=Doe\, Jane,OU=Ops`.
+/// Whether a text starts with an attribute, as in `CN=Doe\, Jane,OU=Ops`.
 fn is_distinguished_name(text: &str) -> bool {
     text.split_once('=').is_some_and(|(attribute, _)| attribute.chars().all(|c| c.is_ascii_alphanumeric() || c == '.'))
 }
@@ -53,7 +53,7 @@ fn is_distinguished_name(text: &str) -> bool {
 /// What is probably a mistake in a value that may also be meant.
 pub(crate) fn doubt(value: &str) -> Option<String> {
     if value.contains('*') {
-        return Some(format!("`{value}` is matched exactly: * is no wildcard here"));
+        return Some(format!("`{value}` is matched exactly: * is not a wildcard here"));
     }
     let unescaped = value.replace(r"\,", "");
     let has_only_attributes = unescaped.split(',').all(|part| part.contains('='));

@@ -23,7 +23,7 @@ pub(crate) struct Args {
     /// Save the position in this file, and resume from it
     #[arg(long, value_name = "FILE")]
     cursor: Option<PathBuf>,
-    /// On the first run, skip the records that exist
+    /// On the first run, skip the existing records
     #[arg(long)]
     from_now: bool,
     /// Stop at the end of the logs; exit 4 if a node could not be read

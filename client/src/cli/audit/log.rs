@@ -206,7 +206,8 @@ fn finish(context: &Context, args: &Args, document: &impl serde::Serialize) -> D
     if context.out.is_json() && !args.follow { context.out.json(document) } else { Ok(()) }
 }
 
-/// What was refused, in one table: the history has what was ordered, the usage log of each node what it decided by itself.
+/// What was refused, in one table: the history has what was committed, the usage log of each node what it decided by
+/// itself.
 async fn refused(context: &Context, client: &Client, args: &Args) -> Done {
     if args.follow {
         return usage(

@@ -1,7 +1,7 @@
 //! The audit and monitoring commands: `audit`, `events`, `monitor`, `report`, `request` and `revocations`.
 //!
-//! `symbolon audit`, the log of everything that was ordered, is defined here. Its subcommands are in [`log`], [`search`], [`follow`], [`archive`],
-//! [`proofs`], [`stores`] and [`witness`].
+//! `symbolon audit`, the log of everything that was committed, is defined here. Its subcommands are in [`log`],
+//! [`search`], [`follow`], [`archive`], [`proofs`], [`stores`] and [`witness`].
 
 mod archive;
 pub(super) mod events;

@@ -29,10 +29,10 @@ pub(crate) struct Args {
     /// Only uses of this key
     #[arg(long, value_name = "KEY", value_parser = parse::name)]
     key: Option<Name>,
-    /// Only this secret; end the path with * for all that start so
+    /// Only this secret; end the path with * to match a prefix
     #[arg(long, value_name = "SECRET")]
     secret: Option<String>,
-    /// Only the client that had this name then, with its sessions and tokens
+    /// Only the client that had this name at the time, with its sessions and tokens
     #[arg(long, value_name = "CLIENT", value_parser = parse::name)]
     client: Option<Name>,
     /// Only this login: ROLE:SUBJECT, ROLE: for all of a role, or SUBJECT under any role
@@ -53,7 +53,7 @@ pub(crate) struct Args {
     /// End time (exclusive)
     #[arg(long, value_name = "DATE", value_parser = parse::when)]
     until: Option<When>,
-    /// Also search these files of `audit archive create`
+    /// Also search these files, written by `audit archive create`
     #[arg(long, value_name = "FILE", num_args = 1..)]
     archive: Vec<PathBuf>,
     /// Do not ask these nodes, such as one that stalls the search

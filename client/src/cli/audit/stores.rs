@@ -60,7 +60,8 @@ fn rows(node: &json::StoreChecked) -> Vec<Vec<String>> {
         rows.push(row("-", "-", format!("does not answer: {}: {}", error.code, error.message)));
     }
     for (from, to) in &node.gaps {
-        let what = "not here yet: the node came later, or was away, and asks the others for it".to_owned();
+        let what =
+            "not received yet: the node joined later or was offline, and is fetching it from the others".to_owned();
         rows.push(row("gap", &format!("entry {from} to {}", to - 1), what));
     }
     if rows.is_empty() {

@@ -32,8 +32,8 @@ pub(crate) struct Create {
     /// Nodes to leave out, such as one whose shares a custodian found invalid
     #[arg(long, value_name = "NODE,...", value_delimiter = ',', value_parser = parse::name)]
     without: Vec<Name>,
-    /// Write the first format, for custodians who still have release 0.3.0 or earlier. It lacks tenants, mounts, leases
-    /// and several other rules
+    /// Write the old file format, for custodians who still have release 0.3.0 or earlier. It lacks tenants, mounts,
+    /// leases and several other rules
     #[arg(long)]
     old_format: bool,
 }

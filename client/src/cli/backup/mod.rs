@@ -34,7 +34,8 @@ use crate::cli::common::parse;
 pub(crate) enum Command {
     /// Run the backup service: write every new key version, secret and rule to a folder within seconds
     ///
-    /// It needs the role `backup`, and runs until it is stopped. A key that needs approvals holds up no other.
+    /// It needs the role `backup`, and runs until it is stopped. A key that waits for approvals does not delay the
+    /// others.
     Run(run::Args),
     /// Write one backup file of the included keys and the secrets that they protect
     ///
@@ -64,7 +65,7 @@ pub(crate) enum Command {
         #[arg(long, requires = "check")]
         verified: bool,
     },
-    /// Let a key use its staged version although that has no backup; for administrators
+    /// Activate a key's staged version although it has no backup; administrators only
     Promote {
         /// Name of the key
         #[arg(value_parser = parse::name)]

@@ -74,7 +74,7 @@ impl<'a> Issuer<'a> {
         Self::replacing(context, args, payload_type, inputs).await
     }
 
-    /// The same, where the output may be a revocation list.
+    /// Like [`Self::new`], for a command whose output may replace a revocation list.
     pub(super) async fn replacing(
         context: &'a Context,
         args: &'a Common,

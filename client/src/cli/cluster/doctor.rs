@@ -24,7 +24,7 @@ pub(crate) struct Args {
     /// Include passing checks
     #[arg(long)]
     all: bool,
-    /// Also exit with 4 if a production step is missing, or if you may not see enough to tell
+    /// Also exit with 4 if a production step is missing, or if you lack the permission to check it
     #[arg(long)]
     production: bool,
 }

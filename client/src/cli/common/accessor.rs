@@ -32,8 +32,9 @@ impl TypedValueParser for Accessor {
         let reason = if text.starts_with(FILE_ACCESSOR) {
             format!("this token comes from an agent's token file, so only that agent knows it: {}", self.for_file_token)
         } else {
-            "this is no accessor, and is not shown in case it is a token. An accessor has 64 hexadecimal digits: \
-             `vault token lookup` shows that of the token in VAULT_TOKEN, and `symbolon session list` those of all sessions"
+            "this is not an accessor, and is not shown in case it is a token. An accessor has 64 hexadecimal digits: \
+             `vault token lookup` shows that of the token in VAULT_TOKEN, and `symbolon session list` those of all \
+             sessions"
                 .to_owned()
         };
         let name = argument.map(ToString::to_string).unwrap_or_default();

@@ -39,7 +39,7 @@ pub(crate) fn public_key(text: &str) -> Done<PublicKey> {
     })
 }
 
-/// The same, with any parser.
+/// Reads a public key that was given as text or in a file, with any parser.
 pub(crate) fn read_public_key<K>(text: &str, parse: impl FnOnce(&[u8]) -> Result<K, String>) -> Done<K> {
     const HINT: &str = "give the public key in hexadecimal, or the path of its file";
     let bytes = files::key_or_file(text).map_err(|stop| stop.with_hint(HINT))?;

@@ -21,7 +21,7 @@ pub(crate) fn unreadable(path: &Path, error: &io::Error) -> Stop {
     Error::file("read", path, error).into()
 }
 
-/// The same, with `code` where the content is at fault: too large, not text, or malformed.
+/// Maps the error of reading a file, with `code` if the content is at fault: too large, not text, or malformed.
 pub(crate) fn refused(code: ErrorCode, path: &Path) -> impl FnOnce(io::Error) -> Stop {
     move |error| match error.kind() {
         io::ErrorKind::FileTooLarge | io::ErrorKind::InvalidData => {

@@ -22,7 +22,7 @@ pub(crate) struct ErrorDocument {
 
 #[derive(Debug, Serialize)]
 struct ErrorBody {
-    /// One of `symbolon help errors`.
+    /// An error code, as `symbolon help errors` lists them.
     code: &'static str,
     message: String,
     /// What to do next.
@@ -75,8 +75,8 @@ pub(crate) struct ErrorRow {
 /// How far a right is gone that was taken away.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Enforcement {
-    /// `byzantine`: gone, though one voter may lie; `crash`: gone, as long as none does; `no`: ordered, and nodes that have not
-    /// heard of it may still act. Null for what takes nothing away.
+    /// How far a withdrawal is enforced. `byzantine`: even with one Byzantine voter; `crash`: if all voters are honest;
+    /// `no`: committed, but nodes that have not received it may still act. Null if nothing is withdrawn.
     enforced: Option<&'static str>,
     /// Voters and holders that did not confirm.
     missing: Vec<String>,

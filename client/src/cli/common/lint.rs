@@ -33,7 +33,7 @@ pub(crate) fn warnings(mut matches: &ArgMatches) -> Vec<String> {
         for (name, value) in of_type::<(String, String)>(matches, id) {
             values.push(format!("{name}={value}"));
             if name.trim() != name || value.trim() != value {
-                warnings.push(format!("the blanks in {:?} are part of its name or value", format!("{name}={value}")));
+                warnings.push(format!("the spaces in {:?} are part of its name or value", format!("{name}={value}")));
             }
             if !names.insert(name) && id == "context" && !encrypts {
                 warnings.push(format!("--context {name} is given twice: only the last value is sent"));
@@ -42,7 +42,7 @@ pub(crate) fn warnings(mut matches: &ArgMatches) -> Vec<String> {
         let claims = of_type::<(String, Pattern)>(matches, id).map(|(_, pattern)| pattern);
         for pattern in of_type::<Pattern>(matches, id).chain(claims).map(Pattern::to_string) {
             if pattern.trim() != pattern {
-                warnings.push(format!("the blanks in {pattern:?} are part of the pattern"));
+                warnings.push(format!("the spaces in {pattern:?} are part of the pattern"));
             }
             values.push(pattern);
         }

@@ -187,7 +187,7 @@ impl Out {
         }
     }
 
-    /// The same for a command that does not end.
+    /// Prints a warning at once, for a command that runs until it is stopped.
     pub(crate) fn warn_now(&self, text: &str) {
         self.warn(text);
         say_warnings(std::mem::take(&mut *self.waiting()));

@@ -54,7 +54,7 @@ pub(crate) fn digest(text: &str) -> Result<Digest, String> {
     text.parse().map_err(|_| "a digest has 64 hexadecimal digits".to_owned())
 }
 
-/// The same, or how it begins.
+/// Parses a digest, or a prefix of one.
 pub(crate) fn digest_start(text: &str) -> Result<String, String> {
     if (8..=64).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return Ok(text.to_lowercase());

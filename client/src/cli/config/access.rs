@@ -148,7 +148,7 @@ fn client(stated: &file::Client, place: &Place, present: Option<&ClientEntry>) -
     let was_confined = |tenant: &Tenant| present.is_some_and(|client| client.access.groups.contains(&tenant.group()));
     let had_roles = present.is_some_and(|client| client.access.steward_grants() == access.steward_grants());
     if tenant.is_some_and(|tenant| !(had_roles && was_confined(&tenant))) && !access.steward_grants().is_empty() {
-        return place.at("tenant").refuse("an administrator or operator is in no tenant");
+        return place.at("tenant").refuse("an administrator or operator cannot be in a tenant");
     }
     Ok(ClientEntry { key, access })
 }
@@ -183,7 +183,7 @@ fn login_role(name: &Name, stated: &file::LoginRole, place: &Place) -> Checked<L
     let mut role = LoginRole::new(name.clone(), method(stated, place)?);
     let ClientAccess { grants, data_grants, groups, .. } = roles(&stated.roles, place)?;
     if !groups.is_empty() {
-        return place.at("roles").refuse("a session is never a backup service");
+        return place.at("roles").refuse("a session cannot be a backup service");
     }
     role.grants = grants;
     role.data_grants = data_grants;

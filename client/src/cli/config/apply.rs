@@ -32,14 +32,15 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The waiting proposals of the caller that concern a plan.
 #[derive(Default)]
 pub(super) struct Waiting {
-    /// Those that ask for one of its steps.
+    /// The proposals that ask for a step of the plan.
     pub(super) asked: Vec<Proposal<Command>>,
-    /// Those that it replaces.
+    /// The proposals that the plan replaces.
     pub(super) replaced: Vec<Proposal<Command>>,
 }
 
 impl Waiting {
-    /// Also warns of the proposals that another file may have made, and that `apply` leaves alone.
+    /// Reads the waiting proposals. Also warns of the proposals that another file may have made, and that `apply`
+    /// leaves alone.
     pub(super) async fn read(context: &Context, client: &Client, plan: &Plan) -> Done<Self> {
         let mut waiting = Self::default();
         let all = client.all_proposals().await?;
@@ -89,7 +90,7 @@ fn is_replaced(body: &RequestBody<Command>, plan: &Plan) -> bool {
         (Work::CreateKey(key), _) => created(body) == Some(key.name.as_str()),
         (Work::SetCustodians { .. }, Command::Backup(BackupCommand::SetCustodians(_))) => true,
         (
-            Work::Order { command, key },
+            Work::Commit { command, key },
             Command::Action(Action::SetKeyPolicy { .. }) | Command::Signing(SigningCommand::SetEarlier(_)),
         ) => *key == body.key && discriminant(command) == discriminant(&body.action),
         _ => false,
@@ -146,7 +147,7 @@ fn explain(stop: Stop, changes: &[Change]) -> Stop {
 /// What to do about an error. Its own hint is written for a single command, whose flags `apply` lacks and which may not be
 /// safe to repeat.
 fn advice(error: &Error) -> String {
-    const AGAIN: &str = "run this command again, and it continues";
+    const AGAIN: &str = "run this command again to continue";
     if let Some(proposal) = error.proposal() {
         return format!("{}; then {AGAIN}", Error::from(approvers::waiting_as(proposal)).hint());
     }
@@ -168,7 +169,7 @@ impl Work {
     /// Whether an earlier run has asked for this with that request.
     fn is_asked_in(&self, body: &RequestBody<Command>) -> bool {
         match (self, &body.action) {
-            (Self::Order { command, key }, asked) => command == asked && *key == body.key,
+            (Self::Commit { command, key }, asked) => command == asked && *key == body.key,
             (Self::Access { change, .. }, Command::Config(ConfigCommand::Apply(asked))) => change == asked,
             (Self::SetCustodians { custody, .. }, Command::Backup(BackupCommand::SetCustodians(asked))) => {
                 custody == asked
@@ -208,7 +209,7 @@ async fn take(context: &Context, client: &Client, work: &Work, waiting: &[Propos
         return Err(approvers::still_waiting(client, proposal.digest).await.into());
     }
     match work {
-        Work::Order { command, key } => match client.order_planned(command.clone(), *key).await {
+        Work::Commit { command, key } => match client.commit_planned(command.clone(), *key).await {
             // The setting `backup-data-keys` may have included the key in an earlier step.
             Err(error)
                 if error.code() == ErrorCode::AlreadyExists
@@ -220,9 +221,9 @@ async fn take(context: &Context, client: &Client, work: &Work, waiting: &[Propos
         },
         Work::Access { change, pieces } => {
             for piece in pieces {
-                client.order_planned(ConfigCommand::Upload(piece.clone()).into(), None).await?;
+                client.commit_planned(ConfigCommand::Upload(piece.clone()).into(), None).await?;
             }
-            let enforcement = client.order_planned(ConfigCommand::Apply(change.clone()).into(), None).await?;
+            let enforcement = client.commit_planned(ConfigCommand::Apply(change.clone()).into(), None).await?;
             enforced(&context.out, client, enforcement.as_ref())
         }
         Work::MoveSeats(record) => Ok(client.move_seats(record).await?),
@@ -274,7 +275,9 @@ async fn create(context: &Context, client: &Client, key: &NewKey) -> Done {
         // The request names its custodians, which may have changed since the plan.
         let (handle, record) = client.with_backup_recipients().await?;
         if record.current != *custody || record.next.is_some() {
-            return Err(Error::new(ErrorCode::WrongState, "the cluster has other custodians than the plan has").into());
+            return Err(
+                Error::new(ErrorCode::WrongState, "the cluster's custodians differ from those in the plan").into()
+            );
         }
         backed_up = Some(handle);
     }

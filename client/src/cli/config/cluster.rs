@@ -36,7 +36,7 @@ pub(super) struct Cluster {
     pub(super) removed: Vec<RemovedClient>,
     /// The clients that are suspended. The file neither states nor ends that.
     pub(super) suspended: Vec<Suspension>,
-    /// Those of the file's identities that a client had before its current one, with that client.
+    /// The identities in the file that a client had before its current one, each with that client.
     pub(super) replaced: BTreeMap<PublicKey, Name>,
 }
 
@@ -77,7 +77,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Its record in the replicated state, as far as decisions depend on it.
+    /// The cluster's record in the replicated state, as far as decisions depend on it.
     pub(super) fn record(&self) -> ClusterRecord {
         ClusterRecord {
             cluster: self.id,

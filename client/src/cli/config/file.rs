@@ -98,9 +98,10 @@ pub(super) struct Custodian {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Client {
-    /// Its public key, as `symbolon connect` prints it. When it changes, the earlier one stops working at once.
+    /// The client's public key, as `symbolon connect` prints it. When it changes, the earlier one stops working at
+    /// once.
     pub(super) public_key: String,
-    /// Its roles: "admin", "operator", "backup", or a role on keys or secrets, such as "signer=release/*".
+    /// The client's roles: "admin", "operator", "backup", or a role on keys or secrets, such as "signer=release/*".
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) roles: Vec<String>,
     /// The tenant that confines it.
@@ -163,7 +164,7 @@ pub(super) struct Class {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Mount {
-    /// Its engine.
+    /// The mount's engine.
     #[schemars(extend("enum" = ["kv", "transit", "pki", "ssh", "database"]))]
     pub(super) engine: String,
     /// kv: the versions that are kept of a secret, 1 to 16.
@@ -179,7 +180,7 @@ pub(super) struct Mount {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Key {
-    /// Its id, which `symbolon config show` writes. A key with an id is never created.
+    /// The key's id, which `symbolon config show` writes. A key with an id is never created.
     pub(super) id: Option<String>,
     /// What it is for. Default: "sign".
     #[schemars(extend("enum" = KeyPurpose::ALL.map(KeyPurpose::name)))]
@@ -192,7 +193,7 @@ pub(super) struct Key {
     pub(super) holders: Option<usize>,
     /// Whether its versions resist a quantum computer; for the purposes "encrypt" and "derive".
     pub(super) post_quantum: Option<bool>,
-    /// Its class, whose rules it gets unless `rules` overrides them.
+    /// The key's class, whose rules it gets unless `rules` overrides them.
     #[schemars(extend("enum" = KeyClass::ALL.map(KeyClass::name)))]
     pub(super) class: Option<String>,
     /// Whether it is included in backups.
@@ -205,9 +206,9 @@ pub(super) struct Key {
     pub(super) earlier_versions_sign: Option<String>,
     /// Whether those versions sign nothing but revocation lists.
     pub(super) only_crls: Option<bool>,
-    /// Its tags, which never change.
+    /// The key's tags, which never change.
     pub(super) tags: Option<BTreeMap<String, String>>,
-    /// Its lifecycle and limits.
+    /// The key's lifecycle and limits.
     pub(super) rules: Option<Rules>,
     /// What it signs. Default: any bytes.
     pub(super) payload: Option<Payload>,

@@ -39,7 +39,7 @@ struct Change<'a> {
     step: usize,
     /// The approvals that its step needs, such as `1 of approvers`.
     approvals: Vec<String>,
-    /// Those that the backup of its key needs afterwards.
+    /// The approvals that the backup of the step's key needs afterwards.
     backup_approvals: Vec<String>,
     second_factor: bool,
 }

@@ -86,7 +86,7 @@ pub(crate) struct Options {
     /// Let `apply` make changes that remove or weaken a restriction, such as a policy or a key's rule
     #[arg(long)]
     loosen: bool,
-    /// Let `apply` give these clients the identity of a client that was removed
+    /// Let `apply` give these clients the identity of a removed client
     #[arg(long, value_name = "CLIENT,...", value_delimiter = ',', value_parser = parse::name)]
     readmit: Vec<Name>,
 }
@@ -159,8 +159,8 @@ async fn planned(context: &Context, options: &Options) -> Done<Planned> {
     let prune_needs_plan = stated.file.prune_needs_plan == Some(true);
     if !plan.pruned.is_empty() && stated.file.prune_needs_plan.is_none() {
         context.out.warn(&format!(
-            "--prune takes all that the file lacks, even if the file is cut short: {}. `prune_needs_plan = true` in its \
-             first lines guards against that",
+            "--prune removes everything that the file lacks, even if the file is truncated: {}. `prune_needs_plan = \
+             true` in its first lines guards against that",
             pruned(&plan)
         ));
     }
@@ -215,7 +215,7 @@ async fn warn_of(context: &Context, client: &Client, work: &Work) {
     let (change, pieces) = match work {
         Work::Access { change, pieces } => (change, pieces),
         Work::CreateKey(key) => return warn_of_pitfalls(context, &key.policy, key.kind.purpose()),
-        Work::Order { command: Request::Action(Action::SetKeyPolicy { policy }), key: Some(key) } => {
+        Work::Commit { command: Request::Action(Action::SetKeyPolicy { policy }), key: Some(key) } => {
             return warn_of_pitfalls(context, policy, key.purpose());
         }
         _ => return,

@@ -23,7 +23,7 @@ const TYPE: &str = "type";
 pub(super) struct Payload(BTreeMap<String, Value>);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(untagged, expecting = "text, a list of texts, true or false is expected")]
+#[serde(untagged, expecting = "expected a string, a list of strings, true or false")]
 enum Value {
     Switch(bool),
     One(String),
@@ -61,14 +61,14 @@ impl Payload {
                     arguments.extend(texts.iter().map(|text| format!("{flag}={text}")));
                 }
                 (_, ArgAction::SetTrue) => return place.at(field).refuse("true or false is expected"),
-                (_, ArgAction::Append) => return place.at(field).refuse("a list of texts is expected"),
-                _ => return place.at(field).refuse("one text is expected"),
+                (_, ArgAction::Append) => return place.at(field).refuse("expected a list of strings"),
+                _ => return place.at(field).refuse("expected a single string"),
             }
         }
         let options = Options::try_parse_from(arguments).map_err(|error| {
             place.problem(error.to_string().lines().next().unwrap_or_default().trim_start_matches("error: "))
         })?;
-        place.finish(options.payload.rule())?.ok_or_else(|| place.problem("a payload has a `type`"))
+        place.finish(options.payload.rule())?.ok_or_else(|| place.problem("a payload needs a `type`"))
     }
 
     /// Whether it certainly allows nothing that the other refuses. An empty list can mean none or any.

@@ -13,7 +13,7 @@ pub(super) fn duration_ms(text: &str) -> Result<u64, String> {
     parse::duration(text).map(millis)
 }
 
-/// The same, or `None` for "never".
+/// Parses a time span into milliseconds, or "never" into `None`.
 pub(super) fn interval_ms(text: &str) -> Result<Option<u64>, String> {
     parse::every(text).map(parse::Every::milliseconds)
 }

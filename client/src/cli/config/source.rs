@@ -202,7 +202,7 @@ impl Source {
                     policy.text =
                         Some(place.at("file").check(text.map_err(|error| Error::file("read", &path, &error)))?);
                 }
-                _ => return place.refuse("a policy has either `text` or `file`"),
+                _ => return place.refuse("a policy needs exactly one of `text` and `file`"),
             }
         }
         let mut custodians = BTreeMap::new();

@@ -76,7 +76,7 @@ fn a_mistake_is_named_with_its_line() {
         ("[clients.ann]\nANN\nroles = ['singer=*']", 9, "singer"),
         ("[clients.ann]\nANN\nroles = ['signer']", 9, "signer"),
         ("[clients.ann]\nANN\ntenant = 'shop'", 9, "defines no tenant `shop`"),
-        ("[clients.ann]\nANN\nroles = ['admin']\ntenant = 'acme'", 10, "is in no tenant"),
+        ("[clients.ann]\nANN\nroles = ['admin']\ntenant = 'acme'", 10, "cannot be in a tenant"),
         ("[clients.ann]\nANN\n[clients.bob]\nANN", 10, "`ann` has the same public key"),
         ("[groups]\nleads = ['nobody']", 8, "defines no client `nobody`"),
         (&forbid(r#"in Group::"leeds""#), 7, "defines no group `leeds`"),
@@ -395,7 +395,7 @@ fn fuzz_cluster_file() {
         }
         let Ok(plan) = empty.plan(text, true) else { return false };
         let mut machine = Machine::new();
-        let needs_no_holder = |work: &&Work| matches!(work, Work::Order { key: None, .. } | Work::Access { .. });
+        let needs_no_holder = |work: &&Work| matches!(work, Work::Commit { key: None, .. } | Work::Access { .. });
         let mut steps = plan.steps.iter().map(|step| &step.work).take_while(needs_no_holder);
         if steps.try_for_each(|work| machine.take(work)).is_ok() && machine.is_administered_by_root() {
             assert!(machine.plan(&machine.show(), true).unwrap().is_empty(), "{}", machine.show());

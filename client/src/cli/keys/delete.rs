@@ -53,7 +53,8 @@ pub(crate) struct DeletionOptions {
     /// Refuse to delete or destroy the whole key or its current version
     #[arg(long, value_name = "on|off", help_heading = "Deletion")]
     deletion_lock: Option<Switch>,
-    /// Minimum waiting time of every deletion and destruction, such as 30d. Lowering it waits out the old one
+    /// Minimum waiting time of every deletion and destruction, such as 30d. A reduction takes effect after the old time
+    /// has passed
     #[arg(long, value_name = "TIME", value_parser = parse::duration, help_heading = "Deletion")]
     min_deletion_wait: Option<Duration>,
 }
@@ -100,7 +101,7 @@ pub(super) async fn undelete(context: &Context, Undelete { key: name, version, r
     Ok(())
 }
 
-/// Those of a key and its companion that are suspended.
+/// The names of a key and of its companion, as far as they are suspended.
 async fn suspended(client: &Client, name: &Name) -> Result<Vec<Name>, Error> {
     let mut names = Vec::new();
     for key in [client.peek_key(name).await?].into_iter().chain(client.companion_of(name).await?) {
@@ -163,7 +164,7 @@ pub(super) struct Summary {
 }
 
 impl Summary {
-    /// It only adds to a report, so a failure is a warning.
+    /// Reads a key's deletion status. That only adds to a report, so a failure is a warning.
     pub(super) async fn of(context: &Context, client: &Client, key: &VerifiedKey) -> Option<Self> {
         let warn = |error: &Error| context.out.warn(&format!("cannot read the key's deletion rules: {error}"));
         let status = client.deletion_status(key).await.inspect_err(warn).ok()?;

@@ -40,7 +40,7 @@ struct Proposed {
     wait_ms: u64,
 }
 
-/// Those of these keys that can be erased in less than a day, which is too soon for somebody to notice.
+/// The keys among `keys` that can be erased in less than a day, which is too soon for somebody to notice.
 pub(crate) async fn lacking<'a>(client: &Client, keys: &'a [VerifiedKey]) -> Result<Vec<&'a Name>, Error> {
     let steps = plan(client, keys, DAY_MS).await?;
     Ok(keys.iter().zip(steps).filter(|(_, step)| *step == Step::Pending).map(|(key, _)| &key.view.name).collect())

@@ -14,10 +14,12 @@ use crate::cli::common::parse;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct EarlierOptions {
-    /// How long a version keeps signing after a later rotation, for requests that name it; `never` ends that for good
+    /// How long a version can still sign after it is rotated out, for requests that name it; `never` ends that
+    /// permanently
     #[arg(long, value_name = "TIME", value_parser = parse::every)]
     earlier_versions_sign: Option<parse::Every>,
-    /// With --earlier-versions-sign: they sign nothing but X.509 revocation lists. That stays until --only-crls=false
+    /// With --earlier-versions-sign: earlier versions sign only X.509 revocation lists, until you pass
+    /// --only-crls=false
     #[arg(long, requires = "earlier_versions_sign", value_name = "BOOL")]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     only_crls: Option<bool>,
@@ -158,7 +160,7 @@ pub(crate) async fn note_missing_rule(context: &Context, client: &Client, key: &
     }
 }
 
-/// The same, if a CA is to rotate by itself.
+/// Warns if an automatic rotation would end the CRLs of a CA.
 pub(super) async fn warn_of_automatic_rotation(context: &Context, client: &Client, key: &VerifiedKey) {
     if let Some(authority) = Authority::of(client, key).await.filter(|authority| authority.earlier.rule.is_none()) {
         authority.warn(

@@ -35,10 +35,10 @@ pub(crate) struct Import {
     /// Suite of the key; a secp256k1 key can be ecdsa-secp256k1 or bip340 [default: ed25519, ECDSA or rsa, by the file]
     #[arg(long, value_parser = parse::any_suite)]
     suite: Option<KeySuite>,
-    /// Exclude the key from backups; no alarm reports it
+    /// Exclude the key from backups, and from warnings about missing backups
     #[arg(long, conflicts_with = "backup")]
     no_backup: bool,
-    /// Give up an unfinished import under this name
+    /// Cancel an unfinished import under this name
     #[arg(long, conflicts_with = "file")]
     cancel: bool,
     #[command(flatten)]
@@ -76,7 +76,7 @@ pub(super) async fn report(context: &Context, client: &Client, imported: &Import
     let name = &imported.key.view.name;
     print(context, client, imported, expires_ms)?;
     if !imported.is_new {
-        out.note("the key was imported before: it was only proved again");
+        out.note("the key was imported before: only its test signature was repeated");
     }
     let held = imported.key.view.version(imported.version).map(|version| &version.roster);
     if held.is_some_and(|held| held.iter().any(|node| !roster.contains(node))) {
@@ -146,7 +146,7 @@ fn print(context: &Context, client: &Client, imported: &Imported, expires_ms: Op
     if let Some(earlier_ms) =
         shown.expires_ms.filter(|shown_ms| expires_ms.is_some_and(|asked_ms| asked_ms != *shown_ms))
     {
-        out.warn(&format!("the expiry of the first attempt stands: {}", parse::rfc3339(earlier_ms)));
+        out.warn(&format!("the expiry of the first attempt still applies: {}", parse::rfc3339(earlier_ms)));
     }
     let (fingerprint, ssh_fingerprint) = fingerprints(&certified.public_key);
     let document = json::Imported {

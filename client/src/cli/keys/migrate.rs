@@ -135,7 +135,7 @@ pub(super) fn verify(context: &Context, args: &Verify) -> Done {
         _ => {
             return fail(
                 ErrorCode::VerificationFailed,
-                format!("{} is not a file of `key migrate`", args.file.display()),
+                format!("{} was not written by `key migrate`", args.file.display()),
             );
         }
     };

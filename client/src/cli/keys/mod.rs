@@ -53,7 +53,7 @@ pub(crate) enum Command {
         /// Algorithm of a signing key: ed25519, ecdsa-p256, ecdsa-secp256k1, bip340 or ed25519-mldsa65. ECDSA is a preview
         #[arg(long, default_value = "ed25519", value_parser = parse::suite)]
         suite: KeySuite,
-        /// Exclude the key from backups despite any setting; no alarm reports it
+        /// Exclude the key from backups despite any setting, and from warnings about missing backups
         #[arg(long, conflicts_with = "backup")]
         no_backup: bool,
         /// Make every version resist a quantum computer; for the purposes encrypt and derive
@@ -66,8 +66,8 @@ pub(crate) enum Command {
     },
     /// Split an existing RSA, Ed25519, P-256 or secp256k1 private key among the holders
     ///
-    /// The key was once whole, and always says so. Needs the cluster setting `key-import`. If the command is interrupted or
-    /// waits for approvals, run it again. It does not delete the file.
+    /// The key is permanently marked as imported, because it once existed whole. Needs the cluster setting
+    /// `key-import`. If the command is interrupted or waits for approvals, run it again. It does not delete the file.
     Import(import::Import),
     /// List keys
     List(list::List),

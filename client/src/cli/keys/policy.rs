@@ -147,7 +147,7 @@ async fn set_minimum(
     let changed = client.set_min_version(name, minimum).await?;
     if shut > 0 {
         context.out.warn(&format!(
-            "this shuts {}: lower the minimum, run `symbolon secret rewrap`, and raise it again",
+            "this blocks access to {}: lower the minimum, run `symbolon secret rewrap`, and raise it again",
             secrets(shut)
         ));
     }

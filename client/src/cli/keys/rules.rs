@@ -100,7 +100,7 @@ impl PolicyOptions {
             None => Ok(None),
         }
     }
-    /// The same, with this class where none is asked for.
+    /// These options, with `class` unless they name one.
     pub(crate) fn or_class(self, class: KeyClass) -> Self {
         Self { class: self.class.or(Some(class)), ..self }
     }
@@ -129,7 +129,10 @@ impl PolicyOptions {
         let RuleOptions { rounds, grace, uses, .. } = self.rules;
         if purpose.protects_data() && (rounds.is_some() || grace.is_some()) {
             let message = format!("--rounds and --grace are for signing keys, and this one has purpose `{purpose}`");
-            return usage(message, "leave them out; `symbolon key policy KEY --min-version N` shuts earlier versions");
+            return usage(
+                message,
+                "leave them out; `symbolon key policy KEY --min-version N` disables earlier versions",
+            );
         }
         let policy = self.over(before, cluster);
         if !matches!(purpose, KeyPurpose::Derive | KeyPurpose::Agree) || uses.is_some() {

@@ -81,7 +81,7 @@ async fn answer(mut stream: TcpStream, attempt: &Attempt) -> Option<String> {
     let query = query.filter(|query| SignIn::is_answer(attempt, query));
     let (status, text) = match query {
         Some(_) => ("200 OK", "You can close this page. The terminal shows the result."),
-        None => ("404 Not Found", "This request belongs to no sign-in."),
+        None => ("404 Not Found", "This request does not belong to a sign-in in progress."),
     };
     let head =
         format!("HTTP/1.1 {status}\r\ncontent-type: text/plain\r\nconnection: close\r\ncontent-length: {}", text.len());

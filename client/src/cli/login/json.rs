@@ -100,7 +100,7 @@ pub(crate) struct Sessions {
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Session {
-    /// Its public key, which Vault calls a token's accessor.
+    /// The session's public key, which Vault calls a token's accessor.
     pub(crate) id: String,
     /// Null for a delegated session, and for one that a client opened for itself.
     pub(crate) login_role: Option<String>,
@@ -237,7 +237,7 @@ impl Group {
 /// The subjects whose tokens wrote an auth mount, a role or a secret id.
 #[derive(Debug, Serialize)]
 pub(crate) struct Authors {
-    /// Its path in Vault's API.
+    /// The record's path in Vault's API.
     pub(crate) record: String,
     pub(crate) subjects: Vec<String>,
 }

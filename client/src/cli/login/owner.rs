@@ -33,7 +33,7 @@ pub(crate) enum Command {
 }
 
 fn policy_name(text: &str) -> Result<Name, &'static str> {
-    stored_name(text).ok_or("no policy has such a name")
+    stored_name(text).ok_or("this is not a valid policy name")
 }
 
 pub(crate) async fn run(context: &Context, command: Command) -> Done {

@@ -37,7 +37,7 @@ pub(crate) enum Command {
     Remove(Named),
     /// Create or remove the secret id with which a subject logs in to an approle role
     SecretId(SecretId),
-    /// Add a client to the brokers of login roles, which otherwise stay as they are
+    /// Add a client to the brokers of login roles, without changing anything else
     AssignBroker {
         /// Name of the client; it can act as any subject of these roles
         #[arg(value_parser = parse::name)]
@@ -71,7 +71,7 @@ pub(crate) struct Add {
     /// Name of the login role
     #[arg(value_parser = parse::name)]
     name: Name,
-    /// The credential that it takes
+    /// Kind of credential that the role accepts
     #[arg(long, value_enum)]
     method: Method,
     /// Client that may open sessions, usually an agent; it can act as any subject of this role. May be repeated
@@ -192,7 +192,7 @@ impl Add {
                 AnyRole::Plain(plain) => role.grants.insert(Grant { role: plain, keys: pattern }),
                 AnyRole::Data(data) => role.data_grants.insert(DataGrant { role: data, pattern }),
                 AnyRole::Backup | AnyRole::Broker => {
-                    return usage("a session is never a backup service or a broker", "register a client for that");
+                    return usage("a session cannot be a backup service or a broker", "register a client for that");
                 }
             };
         }

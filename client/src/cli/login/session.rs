@@ -29,7 +29,7 @@ pub(crate) enum Command {
     End,
     /// List valid sessions
     List {
-        /// Only those of this login role
+        /// Only sessions of this login role
         #[arg(long, value_parser = parse::name)]
         role: Option<Name>,
     },
@@ -41,7 +41,7 @@ pub(crate) enum Command {
         /// Every session of this login role
         #[arg(long, value_parser = parse::name)]
         role: Option<Name>,
-        /// Only those of this subject
+        /// Only sessions of this subject
         #[arg(long, requires = "role")]
         subject: Option<String>,
     },

@@ -26,7 +26,7 @@ pub(crate) enum Command {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Named {
-    /// Name of the tenant: up to 24 of a-z 0-9 -
+    /// Name of the tenant: up to 24 characters from a-z 0-9 -
     #[arg(value_parser = parse::tenant)]
     name: Tenant,
 }

@@ -37,7 +37,9 @@ impl RsaOptions {
             None if is_ssh => RsaScheme::Pkcs1Sha512,
             None => RsaScheme::default(),
             Some(scheme @ (RsaScheme::Pkcs1Sha256 | RsaScheme::Pkcs1Sha512)) => scheme,
-            Some(scheme) if is_ssh => return usage(format!("SSH has no {scheme}"), "use pkcs1-sha512 or pkcs1-sha256"),
+            Some(scheme) if is_ssh => {
+                return usage(format!("SSH does not support {scheme}"), "use pkcs1-sha512 or pkcs1-sha256");
+            }
             Some(scheme) => scheme,
         };
         Ok((client.with_rsa_scheme(scheme), Some(scheme)))

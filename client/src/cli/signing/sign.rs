@@ -114,7 +114,7 @@ pub(crate) async fn run(context: &Context, mut args: Args) -> Done {
     }
     let signed = sign(&client, &args, &key, messages).await?;
     let Some(signature) = signed.signatures.first() else {
-        return fail(ErrorCode::Internal, "a signature was made and is missing");
+        return fail(ErrorCode::Internal, "the cluster's reply contains no signature");
     };
     let bytes = encode(&args, &signed, signature)?;
     if let Some(out) = out {

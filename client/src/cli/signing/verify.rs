@@ -187,7 +187,7 @@ fn check_named(parsed: &AnySignature, key: &VerifyingKey) -> Done {
 /// What the signature has to be over.
 enum Content {
     Message(Vec<u8>),
-    /// Its digest under each hash that may have been used.
+    /// The message's digest under each hash that may have been used.
     Digests(Vec<Vec<u8>>),
 }
 

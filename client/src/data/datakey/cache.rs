@@ -20,20 +20,20 @@ use crate::transport::client::Client;
 pub struct CacheLimits {
     /// How long a data key is served, from the start of the request that got it.
     pub max_age: Duration,
-    /// How often it is served, counting that request.
+    /// How often a data key is served, counting the request that got it.
     pub max_uses: u64,
-    /// How many are kept. The oldest makes room.
+    /// How many data keys are kept. The oldest is evicted first.
     pub max_entries: usize,
 }
 
 impl CacheLimits {
-    /// With room for 1,000 data keys.
+    /// Limits with room for 1,000 data keys.
     #[must_use]
     pub const fn new(max_age: Duration, max_uses: u64) -> Self {
         Self { max_age, max_uses, max_entries: 1000 }
     }
 
-    /// With room for another number.
+    /// Sets how many data keys are kept.
     #[must_use]
     pub const fn with_max_entries(self, max_entries: usize) -> Self {
         Self { max_entries, ..self }
@@ -75,7 +75,7 @@ impl DataKeyCache {
     /// As [`Client::new_data_key`], but calls with the same arguments share a data key.
     ///
     /// # Errors
-    /// As that.
+    /// As [`Client::new_data_key`].
     pub async fn new_data_key(&self, key: &Name, bytes: usize, options: &EncryptOptions) -> Result<DataKey, Error> {
         let EncryptOptions { context, not_before_ms } = options.clone();
         let slot = Slot::New { key: key.clone(), bytes, context, not_before_ms };
@@ -85,7 +85,7 @@ impl DataKeyCache {
     /// As [`Client::unwrap_data_key`]. The expected key and context are checked on every call.
     ///
     /// # Errors
-    /// As that.
+    /// As [`Client::unwrap_data_key`].
     pub async fn unwrap_data_key(&self, wrapped: &WrappedKey, expected: &DecryptOptions) -> Result<DataKey, Error> {
         wrapped.check(expected)?;
         let slot = Slot::Unwrapped { key: wrapped.key.clone(), body: wrapped.body() };
@@ -111,7 +111,7 @@ impl DataKeyCache {
 struct Entry<V> {
     value: V,
     asked: Instant,
-    /// An `Instant` stands still while the machine is suspended.
+    /// The wall-clock time too, because an `Instant` stands still while the machine is suspended.
     stored: SystemTime,
     uses: u64,
 }

@@ -43,7 +43,7 @@ pub const LENGTHS: [usize; 3] = [16, 32, 64];
 pub struct DataKey {
     /// The key. It is wiped when dropped.
     pub plaintext: Zeroizing<Vec<u8>>,
-    /// What to store.
+    /// The encrypted data key, to be stored beside the data.
     pub wrapped: WrappedKey,
 }
 
@@ -55,7 +55,7 @@ impl fmt::Debug for DataKey {
 
 /// # Data keys
 impl Client {
-    /// Draws a data key of one of the [`LENGTHS`], and encrypts it with the active version of `key`.
+    /// Generates a data key of one of the [`LENGTHS`], and encrypts it with the active version of `key`.
     ///
     /// # Errors
     /// `invalid_argument` for another length, otherwise as [`Client::encrypt`].

@@ -104,7 +104,7 @@ macro_rules! aes_kw {
 }
 
 impl Kek {
-    /// From 16, 24 or 32 bytes.
+    /// Creates a key from 16, 24 or 32 bytes.
     ///
     /// # Errors
     /// `invalid_argument`.
@@ -141,7 +141,7 @@ impl Kek {
         Err(Error::new(ErrorCode::InvalidArgument, "AES key wrap takes a multiple of 8 bytes, and at least 16"))
     }
 
-    /// Unwraps one.
+    /// Unwraps a data key that [`Self::wrap`] has wrapped.
     ///
     /// # Errors
     /// `verification_failed`.

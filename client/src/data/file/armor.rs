@@ -18,12 +18,12 @@ const BEGIN: &str = "-----BEGIN AGE ENCRYPTED FILE-----";
 pub enum Encoding {
     /// A text header, then binary chunks.
     Binary,
-    /// All of that in PEM.
+    /// The binary encoding, wrapped in PEM.
     Armor,
 }
 
 impl Encoding {
-    /// The encoding of a file with this start; none if it is no age file.
+    /// The encoding of a file with this start; `None` if it is not an age file.
     #[must_use]
     pub fn of(start: &[u8]) -> Option<Self> {
         // Without the line ending: a file whose line endings were converted is a damaged age file.

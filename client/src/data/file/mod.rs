@@ -53,7 +53,7 @@ use crate::transport::client::Client;
 
 /// # Encrypted files
 impl Client {
-    /// Draws the key of one new file, and wraps it under the active version of `key`.
+    /// Generates the key of one new file, and wraps it under the active version of `key`.
     ///
     /// For an `agree` key that happens locally, with its X25519 public key: anybody could have made such a file.
     ///
@@ -105,10 +105,10 @@ impl Encryptor {
         self.version
     }
 
-    /// Writes the header, and returns where to write the plaintext.
+    /// Writes the header, and returns a writer for the plaintext.
     ///
     /// # Errors
-    /// Those of `output`.
+    /// Any error of writing to `output`.
     pub fn writer<W: Write>(self, output: W, encoding: Encoding) -> io::Result<Writer<W>> {
         let mut output = encoded(output, encoding)?;
         output.write_all(&self.header.to_bytes())?;
@@ -128,7 +128,7 @@ impl<W: Write> Writer<W> {
     /// Writes the last chunk.
     ///
     /// # Errors
-    /// Those of the output.
+    /// Any error of writing to the output.
     pub fn finish(self) -> io::Result<W> {
         self.0.finish()?.finish()
     }
@@ -186,13 +186,13 @@ impl<'a> EncryptedFile<'a> {
         &self.header
     }
 
-    /// Whether it is binary or armored.
+    /// Whether the file is binary or armored.
     #[must_use]
     pub const fn encoding(&self) -> Encoding {
         self.encoding
     }
 
-    /// Returns where to read the plaintext.
+    /// Returns a reader of the plaintext.
     ///
     /// # Errors
     /// [`io::ErrorKind::InvalidData`] if `key` is another file's or the file ends early, and those of the input.
@@ -206,7 +206,7 @@ impl<'a> EncryptedFile<'a> {
     /// Writes the file with the header from [`Client::rewrap_file`], in the same encoding. The body is copied, not checked.
     ///
     /// # Errors
-    /// Those of the input and of `output`.
+    /// Any error of reading the input or writing to `output`.
     pub fn rewrite<W: Write>(mut self, header: &Header, output: W) -> io::Result<W> {
         let mut output = encoded(output, self.encoding)?;
         output.write_all(&header.to_bytes())?;

@@ -42,7 +42,7 @@ const POST_QUANTUM_LABEL: &str = "postquantum";
 /// The data of a recipient or identity.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Binding {
-    /// The id keeps a key of the same name in another cluster from being used.
+    /// The key's name and id. The id prevents the use of a key with the same name in another cluster.
     key: Option<(Name, KeyId)>,
     context: EncryptionContext,
     not_before_ms: Option<u64>,
@@ -140,7 +140,8 @@ pub fn identity(key: Option<&VerifiedKey>, context: &EncryptionContext) -> Resul
     Ok(binding.encode(IDENTITY).to_uppercase())
 }
 
-/// Speaks one state machine with age on standard input and output. It blocks, and runs a tokio runtime of its own.
+/// Runs one state machine of the age plugin protocol on standard input and output. It blocks, and runs a tokio runtime
+/// of its own.
 ///
 /// An error in `config` is passed to age like any other.
 ///
@@ -161,7 +162,7 @@ pub fn serve_with(state_machine: &str, client: impl Future<Output = Result<Clien
     match state_machine {
         RECIPIENT_V1 => plugin.encrypt(&mut Connection::accept()),
         IDENTITY_V1 => plugin.decrypt(&mut Connection::accept()),
-        _ => Err(io::Error::new(io::ErrorKind::Unsupported, "the state machines are recipient-v1 and identity-v1")),
+        _ => Err(io::Error::new(io::ErrorKind::Unsupported, "--age-plugin must be recipient-v1 or identity-v1")),
     }
 }
 

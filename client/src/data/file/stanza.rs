@@ -27,19 +27,19 @@ pub const STANZAS_TRIED: usize = 8;
 const SYMBOLON: &str = "symbolon";
 const X25519: &str = "X25519";
 
-/// The key of one file, and what unwrapped it. Wiped when dropped.
+/// The key of one file, and the cluster key that unwrapped it. Wiped when dropped.
 #[non_exhaustive]
 pub struct Unlocked {
     pub(crate) file_key: FileKey,
     /// Which stanza opened.
     pub(crate) index: usize,
-    /// The key of the cluster, by its certificate.
+    /// The name of the cluster's key, according to its certificate.
     pub key: Name,
-    /// Its id.
+    /// The id of the cluster's key.
     pub key_id: KeyId,
-    /// Its version.
+    /// The version of the cluster's key.
     pub version: KeyVersion,
-    /// The request, as the usage logs have it.
+    /// The request id, as the usage logs record it.
     pub request_id: RequestId,
 }
 
@@ -51,9 +51,9 @@ impl fmt::Debug for Unlocked {
 
 /// Why no stanza opened.
 pub(crate) enum Locked {
-    /// None is for the expected key and context. The file may well be somebody else's.
+    /// No stanza is for the expected key and context. The file may be somebody else's.
     NoMatch(Error),
-    /// One is, and failed.
+    /// A stanza matched, but could not be unwrapped.
     Failed(Error),
 }
 
@@ -154,7 +154,10 @@ impl Client {
         if key.purpose() == KeyPurpose::Agree {
             let (version, public_key) = Box::pin(self.agreed_x25519(&key)).await?;
             let stanza = seal_x25519(&public_key, file_key);
-            return Ok((stanza.ok_or_else(|| Error::new(ErrorCode::Internal, "age refuses a public key"))?, version));
+            return Ok((
+                stanza.ok_or_else(|| Error::new(ErrorCode::Internal, "the age library rejected a public key"))?,
+                version,
+            ));
         }
         let wrapped = self.wrap(name, file_key.expose_secret(), options).await?;
         Ok((Stanza { tag: SYMBOLON.to_owned(), args: vec![name.to_string()], body: wrapped.body() }, wrapped.version()))

@@ -92,7 +92,7 @@ pub(super) enum Check {
 }
 
 impl Check {
-    /// Its name in JSON, and what it verifies.
+    /// The check's name in JSON, and what it verifies.
     pub(super) const fn describe(self) -> (&'static str, &'static str) {
         match self {
             Self::Cryptoperiod => {
@@ -226,7 +226,11 @@ fn split_knowledge(evidence: &Evidence) -> Vec<Option<Finding>> {
             "symbolon key reshare KEY --roster NODE,...",
         ),
         evidence.keys_that(
-            |key| key.in_use().flat_map(|version| &version.holders).any(|node| evidence.zones.get(node).is_none_or(String::is_empty)),
+            |key| {
+                key.in_use()
+                    .flat_map(|version| &version.holders)
+                    .any(|node| evidence.zones.get(node).is_none_or(String::is_empty))
+            },
             Status::NeedsEvidence,
             "These keys have holders without a zone. Show that no site or host has a threshold of them.",
         ),

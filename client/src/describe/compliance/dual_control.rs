@@ -1,12 +1,12 @@
 //! What nobody may do alone, and the policy that says so. An action is named only from the state version that has it.
 
-/// Its first paragraph is for state version 1, its second for version 2, and so on.
+/// The dual-control policy. Its first paragraph is for state version 1, its second for version 2, and so on.
 const POLICY: &str = include_str!("../../../templates/dual-control.cedar");
 
 /// The actions on a key that each state version adds.
 const KEY_ACTIONS: [&[&str]; 2] =
     [&["destroy key", "revoke key", "reshare key", "rotate key", "set key policy"], &["exclude from backups"]];
-/// The same for actions on the cluster, which would undo the rest.
+/// The actions on the cluster that need dual control, because they could undo it for the keys.
 const CLUSTER_ACTIONS: [&[&str]; 3] = [
     &[
         "put policy",

@@ -42,7 +42,7 @@ pub(super) struct Evidence {
 pub(super) struct DualControl {
     /// A client and its action on the cluster.
     pub(super) cluster: Option<(Name, &'static str)>,
-    /// The same, by key.
+    /// For each key, a client and an action that it may take alone.
     pub(super) keys: BTreeMap<Name, (Name, &'static str)>,
     /// Keys for which no questions were left.
     pub(super) unexamined: Vec<Name>,

@@ -50,11 +50,11 @@ pub(super) fn unsupported_cipher() -> Error {
 /// OpenSSL fails with this option for any other kind of key.
 pub(super) fn unnamed_curve() -> Error {
     invalid(
-        "the key spells out its curve, or is damaged",
+        "the key has explicit curve parameters instead of a named curve, or is damaged",
         "rewrite a copy: openssl pkey -in FILE -ec_param_enc named_curve -aes256 -out COPY",
     )
 }
 
 pub(super) fn wrong_passphrase() -> Error {
-    invalid("the passphrase is wrong, or the file is damaged", "try again; blanks at either end of a passphrase count")
+    invalid("the passphrase is wrong, or the file is damaged", "try again; spaces at either end of a passphrase count")
 }

@@ -24,13 +24,13 @@ impl<F: FnOnce() -> Result<Passphrase, Error>> Ask for F {}
 pub struct PrivateKey(pub(crate) WholeKey);
 
 impl PrivateKey {
-    /// Its public key, which names its suite.
+    /// The matching public key, which names the suite.
     #[must_use]
     pub const fn public_key(&self) -> &VerifyingKey {
         self.0.public_key()
     }
 
-    /// The same key for another suite of its curve, such as `bip340`.
+    /// Converts the key to another suite of its curve, such as `bip340`.
     ///
     /// # Errors
     /// `invalid_argument` if the suite does not fit the key.

@@ -21,7 +21,7 @@ const OWN_FORM: &str = "Symbolon's serial numbers have 17 bytes and start with 0
 #[derive(Debug, Clone)]
 pub struct Serial {
     number: SerialNumber,
-    /// As they were given, since a lost digit shifts all bytes.
+    /// The digits as they were given, since a lost digit shifts all bytes.
     digits: String,
 }
 

@@ -36,7 +36,7 @@ use crate::format::any::{in_either_encoding, to_spki_der};
 
 const SERIAL_BYTES: usize = 17;
 
-/// Whom a certificate is for. A CSR's other wishes are in [`request::Request`].
+/// The subject of a certificate. A CSR's other extensions are in [`request::Request`].
 pub struct Subject {
     pub name: Name,
     pub key: SubjectPublicKeyInfoOwned,
@@ -83,7 +83,8 @@ pub struct Profile<'a> {
     pub extensions: Vec<Extension>,
 }
 
-/// As the issuer's certificate states it, because another CA may have derived it in another way.
+/// The authority key identifier, as the issuer's certificate states it, because another CA may have derived it in
+/// another way.
 pub fn authority_key_id(
     issuer: Option<&TbsCertificate>,
     key: SubjectPublicKeyInfoRef<'_>,
@@ -175,7 +176,7 @@ pub fn check_crl_issuer(issuer: &TbsCertificate) -> Result<(), String> {
     Ok(())
 }
 
-/// A certificate, and those above it among some others.
+/// A certificate, followed by its ancestors among `others`.
 pub fn chain<'a>(first: &'a Certificate, others: &'a [Certificate]) -> Vec<&'a Certificate> {
     let mut chain = vec![first];
     while let Some(above) = chain.last().and_then(|below| issuer_of(below, others)).filter(|one| !chain.contains(one)) {
@@ -225,7 +226,7 @@ pub fn is_signed_by(key: &SubjectPublicKeyInfoOwned, content: &[u8], signature: 
     })
 }
 
-/// A key of the cluster, as the certificate builder wants its signer described. Only an RSA key uses the scheme.
+/// A key of the cluster, as a signer for the certificate builder. Only an RSA key uses the scheme.
 #[derive(Clone)]
 pub struct ClusterKey(pub VerifyingKey, pub RsaScheme);
 
@@ -234,7 +235,8 @@ impl ClusterKey {
         SubjectPublicKeyInfoOwned::from_key(self)
     }
 
-    /// Whether it made a signature. Before it was imported, it may have used another hash, and as an RSA key SHA-1.
+    /// Whether this key made a signature. Before it was imported, it may have used another hash, and as an RSA key
+    /// SHA-1.
     pub fn has_signed(&self, content: &[u8], signature: &BitString) -> bool {
         let legacy = UnparsedPublicKey::new(&RSA_PKCS1_2048_8192_SHA1_FOR_LEGACY_USE_ONLY, self.0.uncompressed());
         in_either_encoding(&self.0, signature.raw_bytes(), |signature| self.0.verifies(content, signature))
@@ -284,7 +286,7 @@ pub struct Unsigned<'a> {
     signer: ClusterKey,
     /// What is to be signed.
     pub payload: Vec<u8>,
-    /// Positive and of fixed length, with 128 random bits.
+    /// The serial number: positive and of fixed length, with 128 random bits.
     pub serial: [u8; SERIAL_BYTES],
 }
 

@@ -14,7 +14,7 @@ use x509_cert::name::Name;
 const URI_PUNCTUATION: &str = "-._~!$&'()*+,;=:@/?%";
 
 /// The refusal of a common name that is too long.
-pub const LONG_COMMON_NAME: &str = "a common name (CN) has at most 64 characters";
+pub const LONG_COMMON_NAME: &str = "a common name (CN) must have at most 64 characters";
 
 /// The text of an attribute; none if it has another type, or bytes that its string type does not allow.
 fn text_of(attribute: &AttributeTypeAndValue) -> Option<String> {
@@ -49,17 +49,17 @@ pub fn check_name(name: &Name) -> Result<(), &'static str> {
         if attribute.oid == rfc4519::COUNTRY_NAME
             && !text.as_ref().is_some_and(|code| code.len() == 2 && code.bytes().all(|byte| byte.is_ascii_alphabetic()))
         {
-            return Err("a country (C) is a code of two letters, such as DE");
+            return Err("a country (C) must be a code of two letters, such as DE");
         }
         let text = text.ok_or(match attribute.value.tag() {
-            Tag::Ia5String => "an emailAddress, a DC and any other IA5String is ASCII: write a domain in punycode",
+            Tag::Ia5String => "an emailAddress, a DC and any other IA5String must be ASCII: write a domain in punycode",
             Tag::PrintableString => {
-                "a serialNumber and any other PrintableString has only ASCII letters, digits, spaces and '()+,-./:=?"
+                "a serialNumber or other PrintableString may have only ASCII letters, digits, spaces and '()+,-./:=?"
             }
             _ => "an attribute of the name is not valid text",
         })?;
         if text.contains(char::is_control) {
-            return Err("a subject has no control characters");
+            return Err("a subject must not have control characters");
         }
         if attribute.oid == rfc4519::COMMON_NAME && text.chars().count() > 64 {
             return Err(LONG_COMMON_NAME);
@@ -78,12 +78,12 @@ pub(super) fn comparable(name: &Name) -> Vec<Vec<String>> {
     name.iter_rdn().map(|part| part.iter().map(plain).collect()).collect()
 }
 
-/// Whether two names are one by RFC 5280. OpenSSL and Java compare so; Go, GnuTLS and others compare bytes.
+/// Whether two names are equal under RFC 5280. OpenSSL and Java compare this way; Go, GnuTLS and others compare bytes.
 pub fn is_same_name(one: &Name, other: &Name) -> bool {
     comparable(one) == comparable(other)
 }
 
-/// Warns if two names are one by RFC 5280, but not byte for byte.
+/// Warns if two names are equal under RFC 5280, but not byte for byte.
 pub fn encoding_warning(one: &Name, other: &Name) -> Option<String> {
     (one != other && is_same_name(one, other)).then(|| {
         format!("the name `{one}` is encoded in two ways, which Go, GnuTLS and other verifiers take for two CAs")
@@ -141,7 +141,7 @@ pub fn uri(text: &str) -> Result<GeneralName, &'static str> {
     let (located, fragment) = tail.split_once('#').unwrap_or((tail, ""));
     let is_escaped = [located, fragment].iter().all(|part| consists_of(part, URI_PUNCTUATION));
     if !is_escaped || !rest.split('%').skip(1).all(is_escape) {
-        return Err("a URI writes special characters as % and two hexadecimal digits");
+        return Err("a URI must encode special characters as % and two hexadecimal digits");
     }
     if host_of(authority).is_none() {
         return Err("the URI has a malformed host or port");

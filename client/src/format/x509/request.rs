@@ -23,12 +23,12 @@ pub const CA_LIMITS: [ObjectIdentifier; 3] = [NameConstraints::OID, PolicyConstr
 /// A request whose self-signature is valid.
 pub struct Request {
     pub subject: Subject,
-    /// The extensions that it asks for.
+    /// The extensions that the request asks for.
     pub extensions: Vec<Extension>,
 }
 
 impl Request {
-    /// Its extensions of some types, to be copied into a certificate.
+    /// The request's extensions of these types, to be copied into a certificate.
     pub fn select(&self, types: &[ObjectIdentifier]) -> Result<Vec<Extension>, String> {
         let mut selected = Vec::<Extension>::new();
         for extension in self.extensions.iter().filter(|one| types.contains(&one.extn_id)) {
@@ -42,7 +42,7 @@ impl Request {
         Ok(selected)
     }
 
-    /// The value of its extension of one type.
+    /// The value of the request's extension of type `T`.
     pub fn extension<T: AssociatedOid + for<'a> Decode<'a, Error = der::Error>>(&self) -> Result<Option<T>, String> {
         let found = self.select(&[T::OID])?.pop();
         found.map(|one| T::from_der(one.extn_value.as_bytes()).map_err(|error| error.to_string())).transpose()

@@ -24,30 +24,30 @@ use crate::keys::lifecycle::deletion;
 use crate::keys::shares::failures::{faults, suggest_degraded};
 use crate::keys::shares::reshare::awaited;
 use crate::transport::barrier::Enforcement;
-use crate::transport::call::order::Ordered;
+use crate::transport::call::order::Committed;
 use crate::transport::client::Client;
 use crate::trust::{Trust, VerifiedKey};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A key to be made.
+/// The parameters of a new key.
 #[derive(Debug, Clone)]
 pub struct NewKey {
-    /// Who holds its shares ([`Client::plan`]).
+    /// Who holds the key's shares ([`Client::plan`]).
     pub plan: RosterPlan,
-    /// Tags.
+    /// The key's tags.
     pub tags: BTreeMap<String, String>,
-    /// When it expires, milliseconds since 1970.
+    /// When the key expires, milliseconds since 1970.
     pub expires_ms: Option<u64>,
-    /// Its rules.
+    /// The key's rules.
     pub policy: KeyPolicy,
     /// The ceremony in which it is created ([`Client::plan_ceremony`]).
     pub ceremony: Option<KeyCeremony>,
 }
 
 impl NewKey {
-    /// Without tags and expiry, and with [`KeyPolicy::for_new_key`]: shares are refreshed every 30 days. To turn that off, set
-    /// `policy.refresh_every_ms` to `None`.
+    /// A key without tags or expiry, and with [`KeyPolicy::for_new_key`]: shares are refreshed every 30 days. To turn
+    /// that off, set `policy.refresh_every_ms` to `None`.
     #[must_use]
     pub fn new(plan: RosterPlan) -> Self {
         Self { plan, tags: BTreeMap::new(), expires_ms: None, policy: KeyPolicy::for_new_key(), ceremony: None }
@@ -107,21 +107,21 @@ impl From<kind::KeyKind> for KeyKind {
 }
 
 impl KeyKind {
-    /// The suite for a signing key; any other has none.
+    /// The kind of a key with this purpose. `suite` applies only to a signing key.
     #[must_use]
     pub fn new(purpose: KeyPurpose, suite: KeySuite) -> Self {
         if purpose.protects_data() { purpose.into() } else { suite.into() }
     }
 }
 
-/// A key version that was made.
+/// The result of creating or rotating a key.
 #[derive(Debug, Clone)]
 pub struct Created {
     /// The key; the version is certified.
     pub key: VerifiedKey,
     /// The version that was made.
     pub version: KeyVersion,
-    /// The request.
+    /// The id of the request.
     pub request_id: RequestId,
     /// For a rotation: whether every holder has stopped using the previous version.
     pub enforcement: Option<Enforcement>,
@@ -130,23 +130,23 @@ pub struct Created {
 /// The nodes that a new key version may have as holders.
 pub(crate) struct Candidates {
     pub(crate) membership: Arc<Membership>,
-    /// Those to prefer. Empty if the caller names the roster.
+    /// The nodes to prefer. Empty if the caller names the roster.
     pub(crate) reachable: BTreeSet<NodeId>,
 }
 
 /// # Creating and rotating keys
 impl Client {
-    /// Who would hold the shares of a new key: what the options say, else the default by what the cluster's status says of
-    /// reachable members.
+    /// Plans the holders of a new key: as the options say, and otherwise from the members that are reachable.
     ///
     /// # Errors
-    /// `invalid_argument` when the options do not fit the cluster, and what the table has for reads.
+    /// `invalid_argument` when the options do not fit the cluster, and the [general errors](Client#the-error-table) of
+    /// a read.
     pub async fn plan(&self, name: &Name, options: &PlanOptions) -> Result<RosterPlan, Error> {
         let Candidates { membership, reachable } = self.candidates(options).await?;
         Ok(roster::plan(name, &membership.members, options, &reachable)?)
     }
 
-    /// Who would hold the shares of a new version: those of the version before, unless the options say otherwise.
+    /// Plans the holders of a new version: those of the previous version, unless the options say otherwise.
     ///
     /// # Errors
     /// As [`Client::plan`].
@@ -177,11 +177,12 @@ impl Client {
         Ok(plan)
     }
 
-    /// Makes a key: no machine ever holds it. Returns once the cluster has certified its first version.
+    /// Creates a key by distributed key generation, so that no machine ever holds it. Returns once the cluster has
+    /// certified its first version.
     ///
     /// # Errors
-    /// `already_exists`, `roster_unreachable`, `generation_failed` naming who was at fault, and what the table has for
-    /// ordered requests.
+    /// `already_exists`, `roster_unreachable`, `generation_failed` naming who was at fault, and the
+    /// [general errors](Client#the-error-table) of a change.
     pub async fn create_key(&self, name: &Name, key: NewKey) -> Result<Created, Error> {
         self.create_key_for(name, KeyPurpose::Sign, key).await
     }
@@ -240,17 +241,17 @@ impl Client {
         let no_id = || Error::new(ErrorCode::Internal, "the request creates no key");
         let id = prepared.id;
         let new_key = prepared.new_key.ok_or_else(no_id)?;
-        let ordered = match self.order_version(prepared, new_key, name).await {
+        let committed = match self.commit_version(prepared, new_key, name).await {
             Err(error) if error.code() == ErrorCode::AlreadyExists => Err(self.suggest_undelete(name, error).await),
-            ordered if may_degrade => ordered.map_err(suggest_degraded),
-            ordered => ordered,
+            committed if may_degrade => committed.map_err(suggest_degraded),
+            committed => committed,
         }?;
         self.key_cache().remove(name);
-        let created = self.generated(name, ordered, id, started).await;
+        let created = self.generated(name, committed, id, started).await;
         created.map(|(key, version)| Created { key, version, request_id: id, enforcement: None })
     }
 
-    /// Makes a new version of a key; once it is certified the one before verifies and no longer signs.
+    /// Creates a new version of a key. Once it is certified, the previous version still verifies but no longer signs.
     ///
     /// # Errors
     /// As [`Client::create_key`], and `wrong_state`.
@@ -282,12 +283,12 @@ impl Client {
             if options.post_quantum { KeyCommand::RotatePostQuantum(action).into() } else { action.into() };
         let prepared = self.prepare_for(command, key, VersionSelector::Active)?;
         let id = prepared.id;
-        let mut ordered = self.order_version(prepared, key, name).await.map_err(suggest_degraded)?;
+        let mut committed = self.commit_version(prepared, key, name).await.map_err(suggest_degraded)?;
         self.key_cache().remove(name);
-        let enforcement = ordered.enforcement.take();
+        let enforcement = committed.enforcement.take();
         // One node could pass a staged version off as active. A majority's answer also retires the old version in this process.
-        ordered.key = None;
-        let (key, version) = self.generated(name, ordered, id, started).await?;
+        committed.key = None;
+        let (key, version) = self.generated(name, committed, id, started).await?;
         Ok(Created { key, version, request_id: id, enforcement })
     }
 
@@ -301,27 +302,27 @@ impl Client {
     ) -> Result<(VerifiedKey, KeyVersion), Error> {
         self.generated(
             name,
-            Ordered { index: 0, outcome, key: None, enforcement: None, restriction: None, is_proved: true },
+            Committed { index: 0, outcome, key: None, enforcement: None, restriction: None, is_proved: true },
             request,
             started,
         )
         .await
     }
 
-    /// Waits until the version that an ordered request asked for is certified.
+    /// Waits until the version that a committed request asked for is certified.
     async fn generated(
         &self,
         name: &Name,
-        ordered: Ordered,
+        committed: Committed,
         request: RequestId,
         started: Instant,
     ) -> Result<(VerifiedKey, KeyVersion), Error> {
-        let (Outcome::Generating { key, version } | Outcome::Activated { key, version, .. }) = ordered.outcome else {
-            let message = format!("a new version was asked for, the outcome is {:?}", ordered.outcome);
+        let (Outcome::Generating { key, version } | Outcome::Activated { key, version, .. }) = committed.outcome else {
+            let message = format!("unexpected outcome of creating a version: {:?}", committed.outcome);
             return Err(Error::new(ErrorCode::Internal, message).of_request(request).after_commit(request));
         };
         // One node can show a certificate. That the generation failed takes a majority.
-        let shown = ordered.key.filter(|shown| is_certified(shown, version, self.trust()) == Ok(true));
+        let shown = committed.key.filter(|shown| is_certified(shown, version, self.trust()) == Ok(true));
         Ok((self.await_certified(name, (key, version), shown, (Some(request), started)).await?, version))
     }
 
@@ -345,7 +346,7 @@ impl Client {
             let left = self.deadline().saturating_sub(started.elapsed());
             if left.is_zero() {
                 let message = format!("version {version} of key `{name}` is not certified yet");
-                let hint = "it may still come about: `symbolon key show` says so";
+                let hint = "it may still be completed: check with `symbolon key show`";
                 let error = Error::new(ErrorCode::DeadlineExceeded, message).with_hint(hint);
                 return Err(unfinished(self.explain_staged(name, error).await));
             }
@@ -397,6 +398,6 @@ pub(crate) fn is_certified(key: &VerifiedKey, version: KeyVersion, trust: &Trust
 fn generation_failed(name: &Name, version: &VersionView, trust: &Trust) -> Refusal {
     let names = |nodes: &[NodeId]| nodes.iter().map(|node| trust.node_name(*node)).collect::<Vec<_>>();
     let (attempts, culprits) = faults(version.attempts.iter(), names);
-    let message = format!("no version {} of key `{name}` came about ({attempts})", version.number);
+    let message = format!("no version {} of key `{name}` was generated ({attempts})", version.number);
     convert::bounded(Refusal::new(ErrorCode::GenerationFailed, message).with("culprits", Detail::List(culprits)))
 }

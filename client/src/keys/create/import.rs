@@ -51,7 +51,7 @@ type Target = (KeyId, KeyVersion);
 /// The pause before a step is repeated.
 const PAUSE: Duration = Duration::from_millis(200);
 /// How long an import waits for its first refresh. The cluster completes that by itself.
-const REFRESH_PATIENCE: Duration = Duration::from_secs(10);
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A key that was imported.
 #[derive(Debug, Clone)]
@@ -67,7 +67,7 @@ pub struct Imported {
     pub is_refreshed: bool,
     /// A message that names the cluster and the key.
     pub message: Vec<u8>,
-    /// The cluster's signature of it, which was verified under the old public key.
+    /// The cluster's signature of `message`, which was verified under the public key of the imported file.
     pub signature: Vec<u8>,
 }
 
@@ -175,7 +175,7 @@ impl Client {
                 self.deal_until_done((name, target), terms, started).await?;
             }
             let key = self.await_certified(name, target, None, (None, started)).await?;
-            let refreshed = timeout(REFRESH_PATIENCE, self.await_first_refresh(name, target)).await.ok();
+            let refreshed = timeout(REFRESH_TIMEOUT, self.await_first_refresh(name, target)).await.ok();
             let (message, signature) = self.prove_import(name, target, terms.private).await.map_err(|error| {
                 let message = format!("key `{name}` is imported, but did not sign the proof: {}", error.message());
                 error.with_message(message)
@@ -196,16 +196,16 @@ impl Client {
         })
     }
 
-    /// Gives up an import that waits for its shares. That frees the name of a new key. It needs the right `import key`.
+    /// Cancels an import that waits for its shares. That frees the name of a new key. It needs the right `import key`.
     ///
     /// # Errors
-    /// `wrong_state` if none waits, and what the table has for ordered requests.
+    /// `wrong_state` if none waits, and the [general errors](Client#the-error-table) of a change.
     pub async fn cancel_import(&self, name: &Name) -> Result<(), Error> {
         let view = self.peek_key(name).await?.view;
         let id = view.id;
         let version = view.latest().map_or(KeyVersion::FIRST, |latest| latest.number);
         let request = self.prepare_for(ImportCommand::Cancel(version), id, VersionSelector::All)?;
-        self.order(request, Some(id), None).await.map(drop)
+        self.commit(request, Some(id), None).await.map(drop)
     }
 
     fn import_terms<'a>(
@@ -296,7 +296,7 @@ impl Client {
         let request = self.prepare_as(payload::RAW, command, existing, VersionSelector::Active, Vec::new())?;
         let id =
             existing.or(request.new_key).ok_or_else(|| Error::new(ErrorCode::Internal, "the request names no key"))?;
-        let outcome = self.order(request, Some(id), None).await.map_err(repeat)?.outcome;
+        let outcome = self.commit(request, Some(id), None).await.map_err(repeat)?.outcome;
         self.key_cache().remove(name);
         match outcome {
             Outcome::Generating { version, .. } => Ok((id, version)),
@@ -332,7 +332,10 @@ impl Client {
             let offer: Offer = offer.await.map_err(|error| error.at_node(&member.name))?.for_check();
             let is_genuine = offer.ceremony.cluster == self.trust().cluster() && offer.is_signed_by(&member.key);
             if !is_genuine || !terms.accepts(&offer.ceremony, &offer.record, (name, (id, version))) {
-                return Err(Error::from(bad(format!("{} offers to hold another import than this one", member.name))));
+                return Err(Error::from(bad(format!(
+                    "{} made an invalid offer, or one for a different import",
+                    member.name
+                ))));
             }
             Ok((holder, member.name, offer))
         };

@@ -22,13 +22,13 @@ pub const PREDECESSOR: &str = "predecessor";
 /// The label in the old key's catalog entry that names the successor.
 pub const SUCCESSOR: &str = "successor";
 
-/// A statement with its signatures.
+/// A migration statement with its signatures.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Migration {
     /// What was signed.
     pub statement: Statement,
-    /// By the old key, and by the successor.
+    /// The signatures of the old key and of the successor.
     pub signatures: [Vec<u8>; 2],
 }
 

@@ -15,23 +15,24 @@ use symbolon_protocol::identity::tagged_hash;
 use symbolon_protocol::limits;
 use symbolon_protocol::request::{Quorum, RosterPlan};
 
-/// What a caller says about the holders of a key; everything may be left open.
+/// A caller's choices about the holders of a key. Every field is optional.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PlanOptions {
-    /// Holders needed for a signature; without it floor(n/2) + 1, or what the version before has.
+    /// The threshold; by default floor(n/2) + 1, or that of the previous version.
     pub threshold: Option<usize>,
-    /// Holders by name or number, in this order and without a spare; without it by rendezvous hash, with spares.
+    /// The holders by name or number, in this order and without spares. By default they are chosen by rendezvous hash,
+    /// with spares.
     pub roster: Vec<Name>,
-    /// How many holders, where they are not named; without it all members, at most [`limits::DEFAULT_ROSTER_NODES`].
+    /// The number of holders, if they are not named; by default all members, up to [`limits::DEFAULT_ROSTER_NODES`].
     pub holders: Option<usize>,
-    /// Which part of the holders of a new key is needed, where no threshold is given: that of its class.
+    /// The fraction of a new key's holders that its class requires, used if no threshold is given.
     pub quorum: Option<Quorum>,
 }
 
 /// Who holds the shares of a version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Holders {
-    /// Its roster, in order.
+    /// The version's roster, in order.
     pub roster: Vec<NodeId>,
     /// Holders needed for a signature.
     pub threshold: Threshold,
@@ -43,7 +44,7 @@ impl From<&CertificateCore> for Holders {
     }
 }
 
-/// Members in the order in which they are to hold shares of a key. Who names no zone shares none with anybody.
+/// The members in their order of preference as holders of a key. A member without a zone counts as a zone of its own.
 #[must_use]
 pub fn ordered<'a>(
     key: &Name,
@@ -138,7 +139,7 @@ pub fn plan_move(
 /// Members by their names or, where no member has such a name, by their numbers.
 ///
 /// # Errors
-/// `invalid_argument` naming who is no member.
+/// `invalid_argument` naming the node that is not a member.
 pub fn named(members: &BTreeMap<NodeId, Member>, names: &[Name]) -> Result<Vec<NodeId>, Refusal> {
     let numbered = |name: &Name| {
         let id = name.as_str().parse().ok().and_then(NodeId::new)?;

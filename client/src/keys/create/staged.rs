@@ -11,7 +11,7 @@ use symbolon_protocol::state::proposals::AwaitedApproval;
 use tokio::time::{sleep, timeout};
 
 use crate::base::error::{Error, waits};
-use crate::transport::call::order::Ordered;
+use crate::transport::call::order::Committed;
 use crate::transport::call::request::Prepared;
 use crate::transport::client::Client;
 
@@ -23,15 +23,15 @@ const PROMOTION_INTERVAL: Duration = Duration::from_millis(100);
 const STAGED_HINT: &str = "check that the backup service runs, and that `symbolon approval list` has no request of it";
 
 impl Client {
-    /// Orders a request for a new key version.
+    /// Commits a request for a new key version.
     ///
     /// A node answers only after the promotion, and a slow backup service would make healthy nodes look hung. So the
     /// request is not repeated while the version is staged.
-    pub(crate) async fn order_version(&self, request: Prepared, key: KeyId, name: &Name) -> Result<Ordered, Error> {
+    pub(crate) async fn commit_version(&self, request: Prepared, key: KeyId, name: &Name) -> Result<Committed, Error> {
         let started = Instant::now();
         let left = || self.deadline().saturating_sub(started.elapsed());
-        let ordered = tokio::select! {
-            ordered = self.order(request.clone(), Some(key), Some(name)) => ordered,
+        let committed = tokio::select! {
+            committed = self.commit(request.clone(), Some(key), Some(name)) => committed,
             Some(version) = self.await_staging(key) => {
                 match timeout(left(), self.await_promotion(key)).await {
                     Ok(Ok(())) => {}
@@ -42,12 +42,12 @@ impl Client {
                     }
                 }
                 let client = self.with_deadline(left().max(LOOKUP_DEADLINE));
-                client.order(request, Some(key), Some(name)).await.map_err(Error::of_repetition)
+                client.commit(request, Some(key), Some(name)).await.map_err(Error::of_repetition)
             }
         };
-        match ordered {
+        match committed {
             Err(error) => Err(self.explain_staged(name, error).await),
-            ordered => ordered,
+            committed => committed,
         }
     }
 
@@ -68,7 +68,7 @@ impl Client {
         }
     }
 
-    /// The staged version of a key. `None` also if this client cannot tell.
+    /// The staged version of a key. `None` if there is none, or if this client cannot tell.
     #[doc(hidden)]
     pub async fn find_staged(&self, name: &Name) -> Option<KeyVersion> {
         let key = self.with_deadline(LOOKUP_DEADLINE).peek_key(name).await.ok()?;
@@ -87,7 +87,8 @@ impl Client {
         }
     }
 
-    /// Also returns if the version is revoked, and fails as soon as its backup waits for somebody's approval.
+    /// Waits until a staged version is promoted. Also returns if the version is revoked, and fails as soon as its
+    /// backup waits for somebody's approval.
     async fn await_promotion(&self, key: KeyId) -> Result<(), AwaitedApproval> {
         while self.staged_version(key).await.map_or_else(|error| error.is_retryable(), |staged| staged.is_some()) {
             self.awaited_approval(key).await.map_or(Ok(()), Err)?;

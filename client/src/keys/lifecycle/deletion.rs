@@ -53,8 +53,8 @@ pub(crate) fn check_rotatable(key: &KeyView) -> Result<(), Error> {
     scheduled_ms(key).map_or(Ok(()), |at_ms| Err(is_scheduled(key, None, at_ms)))
 }
 
-/// The same for resuming it. An unfinished deletion has only its revocation, and Google's API deletes the current
-/// version by its number.
+/// Refuses to resume a key whose deletion is scheduled. An unfinished deletion has only its revocation, and Google's
+/// API deletes the current version by its number.
 #[doc(hidden)] // shared with the command line
 pub fn check_resumable(key: &KeyView) -> Result<(), Error> {
     [None, key.current].into_iter().try_for_each(|version| {
@@ -75,7 +75,7 @@ impl Client {
     /// Whether the cluster's state version has pending deletions and deletion rules.
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn supports_deletion(&self) -> Result<bool, Error> {
         Ok(self.state_version().await? >= STATE_VERSION)
     }
@@ -85,7 +85,7 @@ impl Client {
     ///
     /// # Errors
     /// `wrong_state` under a deletion lock, while a version protects secrets, or if the deletion is pending already;
-    /// `invalid_argument` below state version 3; and what the table has for ordered requests.
+    /// `invalid_argument` below state version 3; and the [general errors](Client#the-error-table) of a change.
     pub async fn delete_key(
         &self,
         name: &Name,
@@ -104,7 +104,7 @@ impl Client {
     /// call completes an interrupted one.
     ///
     /// # Errors
-    /// `wrong_state` if no such deletion is pending, and what the table has for ordered requests.
+    /// `wrong_state` if no such deletion is pending, and the [general errors](Client#the-error-table) of a change.
     pub async fn undelete_key(&self, name: &Name, version: Option<KeyVersion>) -> Result<KeyChange, Error> {
         if self.supports_deletion().await? {
             return self
@@ -131,8 +131,8 @@ impl Client {
     /// one has passed. A higher one postpones the deletions that are pending.
     ///
     /// # Errors
-    /// `wrong_state` for a lock on a key that is pending deletion; `invalid_argument` below state version 3; and what
-    /// the table has for ordered requests.
+    /// `wrong_state` for a lock on a key that is pending deletion; `invalid_argument` below state version 3; and the
+    /// [general errors](Client#the-error-table) of a change.
     pub async fn set_deletion_rules(
         &self,
         name: &Name,
@@ -147,7 +147,7 @@ impl Client {
     /// A key's deletion rules. Below state version 3 there are none.
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn deletion_status(&self, key: &VerifiedKey) -> Result<DeletionStatus, Error> {
         if !self.supports_deletion().await? {
             return Ok(DeletionStatus::default());

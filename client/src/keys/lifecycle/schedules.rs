@@ -12,11 +12,13 @@ use crate::trust::Trust;
 
 /// # Scheduled actions
 impl Client {
-    /// Has something happen to a key at a time, milliseconds since 1970; gives its number, and the request. Without a version it means
-    /// what the action means when it is asked for directly. The client needs the right to it now and then.
+    /// Schedules an action on a key at a time in milliseconds since 1970, and returns the action's number and the
+    /// request id. Without a version, the action has its usual default. The client needs the right to the action both
+    /// now and when it runs.
     ///
     /// # Errors
-    /// `invalid_argument` for a time that has passed, `not_found`, and what the table has for ordered requests.
+    /// `invalid_argument` for a time that has passed, `not_found`, and the [general errors](Client#the-error-table) of
+    /// a change.
     pub async fn schedule_key(
         &self,
         name: &Name,
@@ -32,23 +34,24 @@ impl Client {
         let action = Action::ScheduleKey { at_ms, planned };
         let prepared = self.prepare_for(action, key, selector(version, meant))?;
         let id = prepared.id;
-        match self.order(prepared, Some(key), None).await?.outcome {
+        match self.commit(prepared, Some(key), None).await?.outcome {
             Outcome::Scheduled { number, .. } => Ok((number, id)),
             outcome => {
-                let message = format!("something was to be scheduled, the outcome is {outcome:?}");
+                let message = format!("unexpected outcome of scheduling an action: {outcome:?}");
                 Err(Error::new(ErrorCode::Internal, message).of_request(id))
             }
         }
     }
 
-    /// Calls a scheduled action off, by its number.
+    /// Cancels a scheduled action, by its number.
     ///
     /// # Errors
-    /// `not_found` when there is none, or it has happened, and what the table has for ordered requests.
+    /// `not_found` when there is none, or it has happened, and the [general errors](Client#the-error-table) of a
+    /// change.
     pub async fn cancel_schedule(&self, name: &Name, number: u32) -> Result<RequestId, Error> {
         let key = Trust::certified_id(&self.show_key(name).await?)?;
         let prepared = self.prepare_for(Action::CancelSchedule { number }, key, VersionSelector::All)?;
         let id = prepared.id;
-        self.order(prepared, Some(key), None).await.map(|_| id)
+        self.commit(prepared, Some(key), None).await.map(|_| id)
     }
 }

@@ -14,16 +14,16 @@ use crate::transport::call::request::selector;
 use crate::transport::client::Client;
 use crate::trust::Trust;
 
-/// What a change of state did.
+/// The result of a change to a key's lifecycle state.
 #[derive(Debug, Clone)]
 pub struct KeyChange {
-    /// The key.
+    /// The id of the key.
     pub key_id: KeyId,
     /// Each version that changed, with its state now.
     pub versions: Vec<(KeyVersion, KeyState)>,
     /// Index of the entry in the log.
     pub index: u64,
-    /// The request.
+    /// The id of the request.
     pub request_id: RequestId,
     /// If the change withdraws a permission: whether every holder enforces that.
     pub enforcement: Option<Enforcement>,
@@ -34,7 +34,7 @@ impl Client {
     /// Suspends a version until it is resumed; by default the active one.
     ///
     /// # Errors
-    /// `not_found`, `wrong_state`, and what the table has for ordered requests.
+    /// `not_found`, `wrong_state`, and the [general errors](Client#the-error-table) of a change.
     pub async fn suspend_key(&self, name: &Name, version: Option<KeyVersion>) -> Result<KeyChange, Error> {
         self.change(name, Action::SuspendKey, selector(version, VersionSelector::Active)).await
     }
@@ -89,12 +89,12 @@ impl Client {
         let key_id = Trust::certified_id(&self.show_key(name).await?)?;
         let prepared = self.prepare_for(action, key_id, version)?;
         let request_id = prepared.id;
-        let ordered = self.order(prepared, Some(key_id), None).await?;
+        let committed = self.commit(prepared, Some(key_id), None).await?;
         self.key_cache().remove(name);
-        let versions = match ordered.outcome {
+        let versions = match committed.outcome {
             Outcome::KeyChanged { versions, .. } => versions,
             _ => Vec::new(),
         };
-        Ok(KeyChange { key_id, versions, index: ordered.index, request_id, enforcement: ordered.enforcement })
+        Ok(KeyChange { key_id, versions, index: committed.index, request_id, enforcement: committed.enforcement })
     }
 }

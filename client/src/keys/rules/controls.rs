@@ -37,7 +37,7 @@ impl Client {
         Ok(view)
     }
 
-    /// The same, with the last uses that one node knows of.
+    /// Like [`Client::key_controls`], with only the last uses that one node knows of.
     ///
     /// # Errors
     /// As [`Client::show_key`].
@@ -52,7 +52,7 @@ impl Client {
     /// its PRF key.
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn exposed_versions(&self, key: &VerifiedKey) -> Result<BTreeMap<KeyVersion, BTreeSet<NodeId>>, Error> {
         let post_quantum = || key.view.versions.iter().filter(|version| key.is_post_quantum(version.number));
         if post_quantum().next().is_none() {
@@ -69,10 +69,11 @@ impl Client {
         }
     }
 
-    /// Has every version below this one refused. Nothing is lost: the minimum can be lowered again.
+    /// Makes holders refuse every version below this one. Nothing is lost: the minimum can be lowered again.
     ///
     /// # Errors
-    /// `invalid_argument` above the current version, `wrong_state` for a signing key, and what the table has for ordered requests.
+    /// `invalid_argument` above the current version, `wrong_state` for a signing key, and the
+    /// [general errors](Client#the-error-table) of a change.
     pub async fn set_min_version(&self, name: &Name, version: KeyVersion) -> Result<KeyChange, Error> {
         self.change(name, KeyCommand::SetMinVersion(version), VersionSelector::All).await
     }

@@ -19,8 +19,8 @@ impl Client {
     /// A changed rule also applies to the versions that still sign. `None` stops them all, for good.
     ///
     /// # Errors
-    /// `invalid_argument` below state version 3, `wrong_state` for a key that does not sign, and what the table has
-    /// for ordered requests.
+    /// `invalid_argument` below state version 3, `wrong_state` for a key that does not sign, and the
+    /// [general errors](Client#the-error-table) of a change.
     pub async fn set_earlier_signing(&self, name: &Name, rule: Option<EarlierSigning>) -> Result<KeyChange, Error> {
         self.change(name, SigningCommand::SetEarlier(rule), VersionSelector::All).await
     }
@@ -28,7 +28,7 @@ impl Client {
     /// A key's rule for its earlier versions, and those that it covers.
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn earlier_versions(&self, key: &VerifiedKey) -> Result<EarlierVersions, Error> {
         if key.purpose().protects_data() || key.view.is_log_key() {
             return Ok(EarlierVersions::default());
@@ -46,7 +46,7 @@ impl Client {
     /// The versions whose shares the cluster refreshes and heals, ascending.
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn maintained_versions(&self, key: &VerifiedKey) -> Result<Vec<KeyVersion>, Error> {
         let earlier = self.earlier_signers(key).await?;
         let versions = key.view.versions.iter();
@@ -57,7 +57,7 @@ impl Client {
     /// The earlier versions that sign while the key is active, each with the time at which it stops.
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn earlier_signers(&self, key: &VerifiedKey) -> Result<BTreeMap<KeyVersion, u64>, Error> {
         if key.view.versions.iter().all(|version| version.state != KeyState::Rotated) {
             return Ok(BTreeMap::new());

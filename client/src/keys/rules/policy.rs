@@ -8,28 +8,28 @@ use crate::transport::barrier::Enforcement;
 use crate::transport::client::Client;
 use crate::trust::Trust;
 
-/// What a change of a policy did.
+/// The result of a change to a key's rules.
 #[derive(Debug, Clone)]
 pub struct PolicyChange {
-    /// The request.
+    /// The id of the request.
     pub request_id: RequestId,
-    /// For a rule of what the key signs: how far signatures by the rule before are gone.
+    /// If the payload rule changed: how far the new rule is enforced.
     pub enforcement: Option<Enforcement>,
 }
 
 /// # Key policies
 impl Client {
-    /// Changes how a key is kept and what it signs.
+    /// Changes a key's rules, including what it may sign.
     ///
     /// # Errors
-    /// `invalid_argument` naming the limit, `not_found`, and what the table has for ordered requests.
+    /// `invalid_argument` naming the limit, `not_found`, and the [general errors](Client#the-error-table) of a change.
     pub async fn set_key_policy(&self, name: &Name, policy: KeyPolicy) -> Result<PolicyChange, Error> {
         policy.check()?;
         let key = Trust::certified_id(&self.show_key(name).await?)?;
         let prepared = self.prepare_for(Action::SetKeyPolicy { policy }, key, VersionSelector::All)?;
         let request_id = prepared.id;
-        let ordered = self.order(prepared, Some(key), None).await?;
+        let committed = self.commit(prepared, Some(key), None).await?;
         self.key_cache().remove(name);
-        Ok(PolicyChange { request_id, enforcement: ordered.enforcement })
+        Ok(PolicyChange { request_id, enforcement: committed.enforcement })
     }
 }

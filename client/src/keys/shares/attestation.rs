@@ -86,7 +86,7 @@ pub fn verify(attestation: &Attestation, genesis: &Genesis, challenge: &str) -> 
     attestation.certificate.verify_under(&genesis.cluster_id(), members).map_err(|why| failed(why.to_string()))?;
     let core = &attestation.certificate.core;
     let holders = BTreeSet::from_iter(&core.holders).into_iter().map(|node| {
-        let member = followed.member(*node).ok_or_else(|| failed(format!("holder {node} is no member")))?;
+        let member = followed.member(*node).ok_or_else(|| failed(format!("holder {node} is not a member")))?;
         let signed = attestation.quotes.get(node);
         signed.iter().try_for_each(|signed| check_quote(signed, core, member, challenge))?;
         Ok(AttestedHolder {

@@ -1,8 +1,9 @@
 //! Refreshing shares, moving them to other holders, and waiting until that is done.
 //!
-//! A change of shares is ordered like everything that changes state, and then done by the nodes among themselves. For this
-//! client it is over when the certificate of the new shares is there: their holders have them on disk, the threshold of them
-//! said so once more after the commit, and a majority of the voters signed the history that it stands in.
+//! A change of shares is committed like everything that changes state, and then done by the nodes among themselves. For
+//! this client it is over when the certificate of the new shares is there: their holders have them on disk, the
+//! threshold of them said so once more after the commit, and a majority of the voters signed the history that it stands
+//! in.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -34,42 +35,42 @@ const LONGEST_LOOK: Duration = Duration::from_millis(200);
 /// Bytes of an operation's id, after which a page goes on.
 const OPERATION_ID: usize = 32;
 
-/// A change of shares that was begun.
+/// A refresh or resharing that has begun.
 #[derive(Debug, Clone)]
 pub struct ShareMove {
     /// Name of the key.
     pub key: Name,
-    /// The key.
+    /// The id of the key.
     pub key_id: KeyId,
     /// The version.
     pub version: KeyVersion,
     /// Epoch of the first attempt.
     pub epoch: Epoch,
-    /// Members that were told to take no part.
+    /// The members that were left out.
     pub absent: Vec<NodeId>,
     /// Index of the entry in the log.
     pub index: u64,
-    /// The request.
+    /// The id of the request.
     pub request_id: RequestId,
 }
 
 /// New shares of a version, certified by their holders.
 #[derive(Debug, Clone)]
 pub struct NewShares<K = PublicKey> {
-    /// Their certificate: epoch, roster, holders, threshold, and the public key, which stays.
+    /// The shares' certificate: epoch, roster, holders, threshold, and the public key, which stays.
     pub certified: Certified<K>,
-    /// Members of the roster without a share, and awaited nodes, by the asked node's word.
+    /// Members of the roster without a share, and awaited nodes, according to the node that answered.
     pub stale: Vec<NodeId>,
 }
 
-/// A page of share operations that run.
+/// A page of running share operations.
 #[derive(Debug, Clone)]
 pub struct OperationPage {
     /// The operations, by id.
     pub operations: Vec<OperationView>,
     /// Where the next page begins.
     pub next: Option<Vec<u8>>,
-    /// Index of the state that they were read from.
+    /// The log index of the state that the page was read from.
     pub index: u64,
 }
 
@@ -84,16 +85,16 @@ enum Look {
 
 /// # Refreshing and moving shares
 impl Client {
-    /// Gives the roster of a version new shares; without a version of the active one. Waits until the last change of its shares
-    /// is activated. Members that are `absent` take no part;
-    /// without a list these are the members of the roster that cannot be reached.
+    /// Refreshes the shares of a version, by default the active one. It first waits until the previous redistribution
+    /// is activated. Members that are `absent` take no part; by default these are the unreachable members of the
+    /// roster.
     ///
     /// For a key that protects data, no version means all that are not destroyed. The older ones are done when this returns, and
     /// the result is that of the newest. One that fails does not stop the others, and is the error.
     ///
     /// # Errors
-    /// `operation_running`, `below_threshold` and `roster_unreachable` when too few can take part, `wrong_state`, `not_found`,
-    /// and what the table has for ordered requests.
+    /// `operation_running`, `below_threshold` and `roster_unreachable` when too few can take part, `wrong_state`,
+    /// `not_found`, and the [general errors](Client#the-error-table) of a change.
     pub async fn refresh_key(
         &self,
         name: &Name,
@@ -149,10 +150,11 @@ impl Client {
         self.begin(key, version, Action::ReshareKey { plan, absent: absent.clone() }, absent).await
     }
 
-    /// Where the shares of a version would go: to the roster and threshold of the options, as before where they say nothing.
+    /// Plans a resharing: the roster and threshold of the options, each unchanged if not given.
     ///
     /// # Errors
-    /// `invalid_argument` when the options do not fit the cluster, and what the table has for reads.
+    /// `invalid_argument` when the options do not fit the cluster, and the [general errors](Client#the-error-table) of
+    /// a read.
     pub async fn plan_reshare(
         &self,
         name: &Name,
@@ -165,8 +167,8 @@ impl Client {
         Ok(roster::plan_move(&holders, &self.membership_for(options).await.members, options)?)
     }
 
-    /// Waits until new shares are certified. `told` hears of the operation again and again; of none while votes for the
-    /// certificate are collected.
+    /// Waits until new shares are certified. `told` is called repeatedly with the running operation, or with `None`
+    /// while votes for the certificate are collected.
     ///
     /// # Errors
     /// `roster_unreachable` naming who was at fault when every attempt failed, `wrong_state` when the version was withdrawn,
@@ -183,7 +185,7 @@ impl Client {
             if left.is_zero() {
                 let message =
                     format!("the shares of version {} of key `{}` are still being moved", begun.version, begun.key);
-                let hint = "it goes on without you: `symbolon operation show KEY` tells how far it is";
+                let hint = "the cluster continues in the background: `symbolon operation show KEY` shows the progress";
                 let error = Error::new(ErrorCode::DeadlineExceeded, message).with_hint(hint);
                 return Err(error.after_commit(begun.request_id));
             }
@@ -224,11 +226,11 @@ impl Client {
         Ok(NewShares { certified: certified.ed25519().ok_or_else(other_suite)?, stale })
     }
 
-    /// A page of the share operations that run, of keys that this client may see, after the operation with an id; an empty one
+    /// Lists the running share operations of the keys that this client may see. `after` is an operation's id, or empty
     /// for the first page.
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn list_operations(&self, after: &[u8], limit: u32) -> Result<OperationPage, Error> {
         let action = Action::ListOperations { after: after.to_vec(), limit };
         let prepared = self.prepare(action)?;
@@ -257,7 +259,7 @@ impl Client {
         }
     }
 
-    /// Who holds the shares of a version, as they certified; the node's word where they did not.
+    /// Who holds the shares of a version: according to their certificate, or to the node if there is none.
     pub(crate) async fn holders_now(&self, key: &VerifiedKey, version: &VersionView) -> Result<Holders, Error> {
         let name = &key.view.name;
         let number = version.number;
@@ -295,14 +297,15 @@ impl Client {
         if let Some(CertificateCore { holders, threshold, .. }) = dealers.map(|certified| &certified.core)
             && present(holders) < threshold.get()
         {
-            let message = format!("{threshold} holders have to deal their shares and {} can", present(holders));
+            let message = format!("{threshold} holders must deal their shares, but only {} can", present(holders));
             return Err(self.too_few(ErrorCode::BelowThreshold, &message, (present(holders), threshold.get()), absent));
         }
         let n = plan.roster.len();
         let needed = plan.roster.len().min(plan.threshold.get() + 1);
         let reached = present(&plan.roster);
         if reached < needed {
-            let message = format!("{needed} of the {n} nodes of the roster have to take new shares and {reached} can");
+            let message =
+                format!("{needed} of the {n} nodes of the roster must receive new shares, but only {reached} can");
             return Err(self.too_few(ErrorCode::RosterUnreachable, &message, (reached, needed), absent));
         }
         Ok(())
@@ -328,21 +331,21 @@ impl Client {
         let name = key.view.name.clone();
         let meant = selector(version, VersionSelector::Active);
         let started = Instant::now();
-        let (request_id, ordered) = loop {
+        let (request_id, committed) = loop {
             let left = self.deadline().saturating_sub(started.elapsed());
             let prepared = self.prepare_for(action.clone(), key_id, meant)?;
             let request_id = prepared.id;
-            match self.with_deadline(left).order(prepared, Some(key_id), None).await {
-                Ok(ordered) => break (request_id, ordered),
+            match self.with_deadline(left).commit(prepared, Some(key_id), None).await {
+                Ok(committed) => break (request_id, committed),
                 Err(error) if is_not_activated(&error) && left > LONGEST_LOOK => tokio::time::sleep(LONGEST_LOOK).await,
                 Err(error) => return Err(self.with_names(error)),
             }
         };
-        let Outcome::Redistributing { version: number, epoch, .. } = ordered.outcome else {
-            let message = format!("new shares were asked for, the outcome is {:?}", ordered.outcome);
+        let Outcome::Redistributing { version: number, epoch, .. } = committed.outcome else {
+            let message = format!("unexpected outcome of a refresh or resharing: {:?}", committed.outcome);
             return Err(Error::new(ErrorCode::Internal, message).of_request(request_id));
         };
-        Ok(ShareMove { key: name, key_id, version: number, epoch, absent, index: ordered.index, request_id })
+        Ok(ShareMove { key: name, key_id, version: number, epoch, absent, index: committed.index, request_id })
     }
 
     /// Puts names where the cluster's log knows only numbers.
@@ -413,7 +416,7 @@ fn page_end(after: &[u8], next: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
     match next {
         [] => Ok(None),
         next if next.len() == OPERATION_ID && next > after => Ok(Some(next.to_vec())),
-        _ => Err(bad("shows a list of operations that does not move forward")),
+        _ => Err(bad("returned a page of operations that does not advance the list")),
     }
 }
 

@@ -33,7 +33,8 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// `chain` starts with the CA certificate of the key. This does not contact the cluster.
+    /// Creates a CA from its key's name and chain. `chain` starts with the CA certificate of the key. This does not
+    /// contact the cluster.
     ///
     /// # Errors
     /// `invalid_argument` if it does not.

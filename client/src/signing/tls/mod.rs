@@ -63,7 +63,8 @@ struct Inner {
 }
 
 impl ServerKey {
-    /// `chain` starts with the key's own certificate. This does not contact the cluster.
+    /// Creates a server key from its name and chain. `chain` starts with the key's own certificate. This does not
+    /// contact the cluster.
     ///
     /// # Errors
     /// `invalid_argument` if that certificate is unreadable, or outside a multi-threaded tokio runtime.
@@ -109,13 +110,14 @@ impl ServerKey {
         self.check_certified(&current.public_key)
     }
 
-    /// For a certificate resolver of your own. Restrict its configuration to TLS 1.3.
+    /// The key and chain, for a certificate resolver of your own. Restrict its configuration to TLS 1.3.
     #[must_use]
     pub fn certified_key(&self) -> CertifiedKey {
         CertifiedKey::new(self.0.chain.clone(), Arc::new(self.clone()))
     }
 
-    /// TLS 1.3 without client certificates. Sessions are not resumed, so every connection needs the cluster's consent.
+    /// A server configuration for TLS 1.3 without client certificates. Sessions are not resumed, so every connection
+    /// needs the cluster's consent.
     ///
     /// # Errors
     /// `internal` if rustls lacks TLS 1.3.

@@ -22,13 +22,13 @@ use crate::trust::{PROVES_CHANGES, VerifiedKey, bad, check_reply, read};
 const ENFORCE_AGAIN: Duration = Duration::from_secs(2);
 
 /// The result of a committed request.
-pub(crate) struct Ordered {
+pub(crate) struct Committed {
     pub(crate) index: u64,
     pub(crate) outcome: Outcome,
     pub(crate) key: Option<VerifiedKey>,
     /// The result of the barrier, for a request that withdraws a permission.
     pub(crate) enforcement: Option<Enforcement>,
-    /// The result of the barrier, for a request that restricts access. [`Client::order`] turns it into an error or a
+    /// The result of the barrier, for a request that restricts access. [`Client::commit`] turns it into an error or a
     /// warning.
     pub(crate) restriction: Option<Enforcement>,
     /// Whether a majority of the voters has proved the commit. Below state version 5, a node need not supply that
@@ -54,12 +54,12 @@ impl Client {
     ///
     /// # Errors
     /// `approval_needed` if the cluster holds the request until others have approved it: see [`Error::proposal`].
-    pub(crate) async fn order(
+    pub(crate) async fn commit(
         &self,
         prepared: Prepared,
         key: Option<KeyId>,
         name: Option<&Name>,
-    ) -> Result<Ordered, Error> {
+    ) -> Result<Committed, Error> {
         let proposed = prepared.proposal;
         let committing = Box::pin(self.commit_until_enforced(prepared, key, name));
         // Generating a version is slow even if all voters answer, so that wait is not reported.
@@ -93,7 +93,7 @@ impl Client {
         prepared: Prepared,
         key: Option<KeyId>,
         name: Option<&Name>,
-    ) -> Result<Ordered, Error> {
+    ) -> Result<Committed, Error> {
         let started = Instant::now();
         let send = async |client: &Self, proof| {
             let check = |reply| self.check_committed(&prepared, (key, name), proof, reply);
@@ -164,7 +164,7 @@ impl Client {
         (key, name): (Option<KeyId>, Option<&Name>),
         proof: Proof,
         reply: v1::OrderReply,
-    ) -> Result<Ordered, Refusal> {
+    ) -> Result<Committed, Refusal> {
         let change = prepared.change.as_ref().ok_or_else(|| bad("answers a read as if it were a change"))?;
         let outcome = check_outcome(read("outcome", &reply.outcome)?, key, prepared.proposal)?;
         // Links that do not continue the known chain are no sign of misbehaviour. The client then fetches the missing
@@ -187,14 +187,14 @@ impl Client {
             // Without a proof, "waiting for approval" is treated as a refusal, which a majority must confirm.
             Proof::Optional => own_proposal(&outcome, prepared.proposal).map_or(Ok(()), Err)?,
         }
-        Ok(Ordered { index: reply.index, outcome, key, enforcement, restriction, is_proved })
+        Ok(Committed { index: reply.index, outcome, key, enforcement, restriction, is_proved })
     }
 
     /// Commits a command that concerns no key, and returns the digest of its request.
-    pub(crate) async fn order_command(&self, command: impl Into<Command>) -> Result<Digest, Error> {
+    pub(crate) async fn commit_command(&self, command: impl Into<Command>) -> Result<Digest, Error> {
         let prepared = self.prepare(command)?;
         let digest = prepared.digest();
-        self.order(prepared, None, None).await.map(|_| digest)
+        self.commit(prepared, None, None).await.map(|_| digest)
     }
 }
 

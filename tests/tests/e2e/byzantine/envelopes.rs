@@ -182,7 +182,7 @@ fn the_library_accepts_no_changed_answer_to_an_envelope() {
                 |answer| answer.replies.iter_mut().for_each(|reply| reply.claims.clear()),
                 "passed on an invalid contribution",
             ),
-            (|answer| answer.replies.truncate(1), "do not make up the key"),
+            (|answer| answer.replies.truncate(1), "do not combine to the key"),
             (|answer| drop(answer.outcomes.pop()), "does not fit the envelope"),
             (|answer| answer.outcomes.fill(Outcome::Deferred), "defers a request that was alone in its envelope"),
         ];

@@ -115,8 +115,8 @@ fn the_library_reports_spoiled_contributions_and_accepts_none() {
         };
         let lies = [
             (changing(|all, _| all.iter_mut().for_each(spoil)), "node4 passed on an invalid contribution"),
-            (changing(|all, _| all.truncate(1)), "gives contributions that do not make up the key"),
-            (changing(replay), "keeps giving contributions that are invalid"),
+            (changing(|all, _| all.truncate(1)), "returned contributions that do not combine to the key"),
+            (changing(replay), "keeps returning invalid contributions"),
         ];
         for (lie, report) in lies {
             tell(lie);

@@ -18,12 +18,12 @@ async fn guards_that_cannot_match_are_refused_and_stored_ones_can_be_removed() {
 
     for (subject, cause) in [
         ("alice@example.com,alice@corp.example", "an argument of its own"),
-        ("alice@example.com ", "ends with a blank"),
+        ("alice@example.com ", "ends with a space"),
         ("*@example.com", "without wildcards"),
     ] {
         sh.fails(2, cause, &format!("symbolon client subjects admin '{subject}'"));
     }
-    sh.fails(2, "ends with a blank", "symbolon login-role secret-id host 'web1 ' --out second");
+    sh.fails(2, "ends with a space", "symbolon login-role secret-id host 'web1 ' --out second");
     assert!(!sh.path("second").exists());
     sh.ok("symbolon login-role secret-id host Web1 --out second").says("its secret id stays valid");
 
@@ -52,9 +52,9 @@ fn comparisons(sh: &Shell) {
 
 fn token_rules(sh: &Shell) {
     for (options, cause) in [
-        ("--issuer https://a.test --audience a --claim 'repo = acme/shop'", "ends with a blank"),
-        ("--issuer https://a.test --audience 'a ' --claim repo=a", "ends with a blank"),
-        ("--issuer 'https://a.test ' --audience a --claim repo=a", "ends with a blank"),
+        ("--issuer https://a.test --audience a --claim 'repo = acme/shop'", "ends with a space"),
+        ("--issuer https://a.test --audience 'a ' --claim repo=a", "ends with a space"),
+        ("--issuer 'https://a.test ' --audience a --claim repo=a", "ends with a space"),
         ("--issuer https://a.test/.well-known/openid-configuration --audience a --claim repo=a", "discovery document"),
     ] {
         sh.fails(2, cause, &format!("{ADD_ROLE} {options}"));

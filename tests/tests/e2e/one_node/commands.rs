@@ -94,7 +94,7 @@ async fn swallow_changes(scene: &Scene, scale: Scale, random: &mut Random) {
         let due = changes.iter().filter(|(name, _)| scale == Scale::Full || drawn[*name] == number as u64);
         let order = async |(name, body): (&&str, &RequestBody<Command>)| {
             let client = stranger.starting_at(0).with_deadline(Duration::from_millis(250));
-            let told = client.order_planned(body.action.clone(), body.key).await;
+            let told = client.commit_planned(body.action.clone(), body.key).await;
             let is_believed = |error: &symbolon_client::Error| {
                 matches!(error.code(), ErrorCode::NotFound | ErrorCode::ApprovalNeeded)
             };

@@ -41,9 +41,9 @@ impl Answer {
 pub(super) async fn run(context: &Context) -> Done {
     if context.out.is_json() {
         let hint = "in a script, use `approval list`, `show` and `approve`";
-        return usage("`approval review` asks a person, and has no JSON form", hint);
+        return usage("`approval review` is interactive, and has no JSON output", hint);
     }
-    // The last approval may take a right away.
+    // The last approval may withdraw a right.
     let client = context.client(BARRIER_DEADLINE).await?;
     let awaiting = awaiting_vote(&client).await?;
     if awaiting.is_empty() {

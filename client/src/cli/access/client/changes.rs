@@ -127,7 +127,7 @@ async fn made_by(client: &Client, name: &str, since_ms: u64) -> Result<(Vec<Made
     Ok((made, (!start.covers(since_ms)).then(|| rfc3339(start.time_ms))))
 }
 
-/// The same requests with the commands that undo them, newest first.
+/// The requests in `made` with the commands that undo them, newest first.
 async fn described(client: &Client, made: &[Made]) -> Result<Vec<ClientChange>, Error> {
     let mut present = Present::new(client, made.iter().map(|made| &made.command));
     let mut suggested = BTreeSet::new();

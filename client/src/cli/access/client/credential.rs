@@ -59,9 +59,10 @@ async fn add(context: &Context, target: &Target) -> Done {
     let is_file = kind == CredentialKind::File;
     let request = client.add_credential(&target.name, key, kind).await?;
     if is_file {
-        context
-            .out
-            .warn("--second-factor needs this key's private file, not an agent: try it before a policy requires it");
+        context.out.warn(
+            "--second-factor needs this key's private file, and cannot use ssh-agent: try it before a policy \
+                 requires it",
+        );
     }
     changed(context, target, key, &request.to_string(), &words, common::json::Enforcement::new(&client, None))
 }

@@ -45,7 +45,7 @@ pub(crate) enum Command {
     },
     /// End the suspension of clients; needs the approvals of `client add`
     Resume(suspend::Resume),
-    /// Show all that a client has changed, and how to undo what is still in effect
+    /// Show everything that a client has changed, and how to undo what is still in effect
     Changes(changes::Args),
     /// Remove a client and all its roles
     Remove {
@@ -53,7 +53,7 @@ pub(crate) enum Command {
         #[arg(value_parser = parse::name)]
         name: Name,
     },
-    /// Take roles from a client, which keeps its other roles
+    /// Remove roles from a client, which keeps its other roles
     RemoveRole {
         /// Name of the client
         #[arg(value_parser = parse::name)]
@@ -73,7 +73,7 @@ pub(crate) enum Command {
         #[arg(long, value_name = "TIME", value_parser = parse::duration)]
         overlap: Option<Duration>,
     },
-    /// Show or set the subjects that a client logs in as; it cannot approve their requests
+    /// Show or set the login subjects that belong to a client; the client cannot approve their requests
     Subjects {
         /// Name of the client
         #[arg(value_parser = parse::name)]
@@ -256,18 +256,18 @@ async fn set_identity(context: &Context, name: &Name, key: PublicKey, overlap: D
     };
     // An earlier run may have stopped halfway, or at an approval.
     let is_resumed = listed.as_ref().is_some_and(|known| known.key == key);
-    let steward = listed.filter(|known| known.grants.iter().any(|grant| grant.role.is_steward()));
+    let membership_signer = listed.filter(|known| known.grants.iter().any(|grant| grant.role.is_steward()));
     client.list_members().await?;
-    if steward.is_none() && client.members().is_steward(name) {
+    if membership_signer.is_none() && client.members().is_steward(name) {
         return fail(
             ErrorCode::PermissionDenied,
             format!("`{name}` is an administrator or operator, and its roles cannot be read"),
         );
     }
     let move_seats = async || {
-        let Some(steward) = steward.clone() else { return Ok(()) };
+        let Some(membership_signer) = membership_signer.clone() else { return Ok(()) };
         client
-            .move_seats(&ClientRecord { key, ..steward })
+            .move_seats(&ClientRecord { key, ..membership_signer })
             .await
             .map_err(|error| error.with_hint("the change is not complete: run this command again"))
     };

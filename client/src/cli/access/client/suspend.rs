@@ -20,7 +20,7 @@ pub(crate) struct Resume {
     /// Names of the clients, up to 48
     #[arg(value_name = "NAME", value_parser = parse::name, required_unless_present = "by", num_args = ..=AT_ONCE)]
     names: Vec<Name>,
-    /// Instead, the clients that this administrator has suspended
+    /// Resume every client that this administrator has suspended, instead of naming them
     #[arg(long, value_name = "NAME", value_parser = parse::name, conflicts_with = "names")]
     by: Option<Name>,
 }

@@ -39,7 +39,7 @@ pub(crate) struct Proposal {
     key: Option<String>,
     key_id: Option<String>,
     asked_by: String,
-    /// The identity that signed the request; names are the node's word.
+    /// The identity that signed the request; the names are one node's unverified claim.
     asked_by_key: String,
     /// Whether the requester is suspended now, so that its identity may be stolen.
     asked_by_suspended: bool,

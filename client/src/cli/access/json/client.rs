@@ -126,10 +126,11 @@ pub(crate) struct ClientEntry {
     /// Null for the administrators of genesis.
     added: Option<String>,
     grants: Vec<GrantEntry>,
-    /// Its roles for encryption, derivation and secrets. Absent without any, so that such a client reads as in release 0.1.0.
+    /// The client's roles for encryption, derivation and secrets. Absent without any, so that such a client reads as in
+    /// release 0.1.0.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     data_grants: Vec<DataGrantEntry>,
-    /// Its second credentials.
+    /// The client's second-factor credentials.
     credentials: Vec<Credential>,
 }
 

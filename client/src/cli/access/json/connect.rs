@@ -15,6 +15,6 @@ pub(crate) struct Connected {
     pub(crate) roles: Vec<String>,
     /// The lines for the cluster's configuration file.
     pub(crate) config: String,
-    /// The same as commands.
+    /// The commands that register the client, for a cluster without a configuration file.
     pub(crate) commands: Vec<String>,
 }

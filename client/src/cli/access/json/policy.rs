@@ -78,7 +78,7 @@ pub(crate) struct Decided {
 }
 
 impl Decided {
-    /// The same for a client that may be suspended.
+    /// Adjusts the decision for a client that may be suspended.
     pub(crate) fn of_client(self, is_suspended: bool) -> Self {
         Self { permitted: self.permitted && !is_suspended, suspended: is_suspended, ..self }
     }
@@ -98,7 +98,7 @@ impl From<Decision> for Decided {
 pub(crate) struct WhoMay {
     clients: BTreeMap<String, Decided>,
     login_roles: BTreeMap<String, LoginRole>,
-    /// Those of the clients whose tokens have this right, within their ACL policies.
+    /// The owners whose tokens have this right, within their ACL policies.
     owners: BTreeMap<String, Owner>,
     /// The clients that could grant the right, each with the actions that might do so.
     grantors: BTreeMap<String, BTreeMap<String, Decided>>,
@@ -201,7 +201,7 @@ pub(crate) struct Expectations {
 /// An expectation that was not met.
 #[derive(Debug, Serialize)]
 pub(crate) struct Missed {
-    /// Its place in the file, from 1.
+    /// The expectation's position in the file, from 1.
     pub(crate) number: usize,
     pub(crate) question: String,
     pub(crate) expected: String,

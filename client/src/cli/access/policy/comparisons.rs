@@ -259,7 +259,7 @@ enum Values {
     OneOf(Vec<&'static str>),
     Name,
     SecretPath,
-    /// That of a secret or of a derived key.
+    /// The path of a secret or of a derived key.
     AnyPath,
     /// With its description.
     Range(RangeInclusive<i64>, &'static str),

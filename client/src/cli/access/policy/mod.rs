@@ -146,7 +146,7 @@ async fn show(context: &Context, name: &str) -> Done {
     }
 }
 
-/// One that every cluster has. It is part of every release, so nobody is asked.
+/// Prints a built-in policy. It is part of every release, so no node is asked.
 fn show_built_in(context: &Context, name: &str) -> Done {
     let all = policy::built_in();
     let Some((name, text)) = all.iter().find(|(known, _)| *known == name) else {

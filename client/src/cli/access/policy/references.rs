@@ -19,7 +19,7 @@ pub(crate) const THIS_REQUEST: &str = "this";
 pub(crate) enum Kind {
     Client,
     Group,
-    /// Its sessions are a client and a group.
+    /// A login role, whose sessions policies see as a client and as a group.
     LoginRole,
     Role,
     Key,

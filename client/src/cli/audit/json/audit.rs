@@ -178,7 +178,7 @@ pub(crate) struct ExportLine {
 pub(crate) struct LogKeys {
     /// In the form `NAME+ID+KEY` of signed notes.
     pub(crate) log: String,
-    /// The same of the members, who cosign.
+    /// The keys with which the members cosign, in the form `NAME+ID+KEY`.
     pub(crate) members: Vec<String>,
 }
 
@@ -259,7 +259,7 @@ pub(crate) struct StoreChecked {
     pub(crate) findings: Vec<Found>,
     /// Records of the history that the node lacks and knows of: from an index up to before another.
     pub(crate) gaps: Vec<(u64, u64)>,
-    /// Its root was not compared with a checkpoint, because these nodes may be damaged.
+    /// The node's root was not compared with a checkpoint, because these nodes may be damaged.
     pub(crate) comparison_skipped_for: Vec<String>,
 }
 

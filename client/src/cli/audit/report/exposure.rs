@@ -9,9 +9,9 @@ use symbolon_protocol::internal::{Algorithm as Signing, EcdsaCurve};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Exposure {
-    /// It opens what was recorded before it existed.
+    /// A quantum computer decrypts data that was recorded before it existed.
     Retroactive,
-    /// It forges from then on.
+    /// A quantum computer can forge from then on.
     Forgery,
     Resistant,
 }
@@ -71,7 +71,7 @@ pub(super) const INFRASTRUCTURE: [(&str, Algorithm); 9] = [
 ];
 
 impl Algorithm {
-    /// That of the weakest version in use.
+    /// The exposure of a key's weakest version in use.
     pub(super) fn of(key: &Key) -> Self {
         Self::with(key, key.is_in_use() && key.in_use().all(|version| version.is_post_quantum))
     }

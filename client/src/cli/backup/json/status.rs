@@ -69,7 +69,7 @@ pub(crate) struct Key {
     /// Whether every version is written, or in a good backup file.
     pub(crate) written: bool,
     unwritten_versions: Vec<u32>,
-    /// Those of them that too few holders have dealt.
+    /// The written versions that too few holders have dealt.
     degraded_versions: Vec<u32>,
     /// The version that waits for its backup.
     staged_version: Option<u32>,

@@ -50,9 +50,9 @@ pub(crate) enum Command {
         #[arg(long)]
         check: bool,
     },
-    /// Close steps of `restore status` that you have repeated by hand, or do not want
+    /// Close steps listed by `restore status` that you have done by hand, or do not want
     Dismiss(steps::Dismiss),
-    /// Lift a hold that a strict restore from a file of the first format has imposed
+    /// Lift a hold that a strict restore imposed because the backup file has the old format
     Lift {
         /// What to allow again
         hold: steps::Hold,

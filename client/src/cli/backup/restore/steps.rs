@@ -27,8 +27,8 @@ pub(crate) struct Dismiss {
     /// Ids that `restore status` prints
     #[arg(value_name = "ID", required_unless_present = "all")]
     ids: Vec<String>,
-    /// Every step but the holds and that of `backup-require`. Until the restore is finished, only the known later
-    /// changes of the cluster's rules and custodians
+    /// Dismiss every step except holds and the step for `backup-require`. Until the restore is finished, dismiss only
+    /// the steps for known later changes to the cluster's rules and custodians
     #[arg(long, conflicts_with = "ids")]
     all: bool,
 }
@@ -59,7 +59,7 @@ fn was_withdrawn(open: &[RestoreStep], client: &Name) -> bool {
 }
 
 /// One command for all of them: it finishes the restore, which forgets the groups and second factors of the others.
-fn confirm_stewards(open: &[RestoreStep]) -> String {
+fn confirm_membership_signers(open: &[RestoreStep]) -> String {
     let option = |flag: &str, wanted: Role| {
         let names = open.iter().filter_map(|step| match step {
             RestoreStep::Steward { name, role, .. } if *role == wanted && !was_withdrawn(open, name) => {
@@ -87,7 +87,7 @@ fn advice(step: &RestoreStep, steps: &RestoreSteps, stage: Stage) -> Advice {
         }
         RestoreStep::Steward { .. } if stage != Stage::Finished => of(
             "steward",
-            confirm_stewards(&steps.open),
+            confirm_membership_signers(&steps.open),
             "name only those whose identities are still safe; an administrator also needs `client add` afterwards",
         ),
         RestoreStep::Steward { name, key, role } => of(
@@ -180,7 +180,7 @@ fn advice(step: &RestoreStep, steps: &RestoreSteps, stage: Stage) -> Advice {
             of("reverted", CONFIRM.into(), "that leaves this client out, unless you add --client")
         }
         RestoreStep::Reverted { .. } => of("reverted", dismiss, "first repeat the change, if you want it"),
-        _ => of("lost", dismiss, "first redo what you can and want to"),
+        _ => of("lost", dismiss, "first repeat those changes that you still want"),
     }
 }
 
@@ -334,9 +334,10 @@ pub(super) async fn dismiss(context: &Context, args: Dismiss) -> Done {
     let is_chosen =
         |step: &&RestoreStep| !step.is_hold() && (args.ids.contains(&id(step)) || (args.all && is_implied(step)));
     if args.all && stage != Stage::Finished {
-        context
-            .out
-            .note("until the restore is finished, other steps are dismissed only by id, and a strict one keeps those of withdrawals");
+        context.out.note(
+            "until the restore is finished, other steps can be dismissed only by id, and in a strict restore the \
+                 steps for withdrawals cannot be dismissed",
+        );
     } else if args.all && steps.open.contains(&RestoreStep::BackupRequire) {
         context.out.note("the step for `backup-require` is dismissed only by id, because that keeps the setting off");
     }

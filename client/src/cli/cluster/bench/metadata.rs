@@ -1,4 +1,4 @@
-//! `symbolon bench metadata`: reads that are confirmed current, and ordered changes.
+//! `symbolon bench metadata`: reads that are confirmed current, and committed changes.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -59,7 +59,7 @@ struct Row {
     cost: sign::Cost,
     /// Of signatures a second, against the first row.
     change_percent: f64,
-    /// The same of the processor time for each.
+    /// The change in processor time per signature, against the first row.
     cpu_change_percent: f64,
 }
 

@@ -67,7 +67,7 @@ struct Report {
     histogram: BTreeMap<u64, usize>,
     /// Requests that failed.
     errors: u64,
-    /// The same by code.
+    /// The number of failed requests, by error code.
     error_codes: BTreeMap<&'static str, u64>,
     /// What the frost crate reaches, or for RSA the bare exponentiations.
     #[serde(flatten)]

@@ -22,7 +22,7 @@ pub(crate) struct Proof {
     pub(crate) by: String,
     /// `bad_share`, `split_view`, `bad_commitment` or `two_histories`.
     pub(crate) kind: &'static str,
-    /// Number of the blame, and how many there were; a proof of two histories has none.
+    /// Number of the blame, and how many there were; a proof of equivocation has none.
     pub(crate) number: Option<u64>,
     pub(crate) count: u64,
     pub(crate) time: Option<String>,

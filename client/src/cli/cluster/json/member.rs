@@ -61,7 +61,7 @@ pub(crate) struct DepartedEntry {
     pub(crate) when: String,
     /// Key versions that needed its shares when it left.
     pub(crate) leaked: u64,
-    /// Those of them of which so many shares may be out that they are the key.
+    /// The leaked versions of which enough shares may remain to recover the key.
     pub(crate) open: u64,
 }
 

@@ -26,7 +26,7 @@ pub(crate) struct Status {
     /// State time.
     pub(crate) time: String,
     pub(crate) nodes: Vec<NodeStatus>,
-    /// Those with the smallest margin first, at most 100; `key list` shows them all.
+    /// The keys with the smallest margin first, at most 100; `key list` shows them all.
     pub(crate) keys: Vec<KeyStatus>,
     /// How many there are.
     pub(crate) key_count: u64,
@@ -77,11 +77,11 @@ pub(crate) struct Lease {
     pub(crate) counted: Vec<String>,
     /// How many are needed.
     pub(crate) needed: u32,
-    /// Voters that signed two histories.
+    /// The voters that equivocated, by signing two different history roots for one index.
     equivocations: Vec<Equivocation>,
 }
 
-/// A voter that signed two histories.
+/// A voter that equivocated, by signing two different history roots for one index.
 #[derive(Debug, Serialize)]
 struct Equivocation {
     node: String,
@@ -116,7 +116,7 @@ pub(crate) struct NodeStatus {
     /// `leader`, `follower`, `candidate`, `learner` or `unknown`.
     pub(crate) role: String,
     pub(crate) applied_index: Option<u64>,
-    /// Its release.
+    /// The node's release.
     pub(crate) version: String,
     /// What the asked node can prove against it.
     pub(crate) blamed: Option<Blamed>,

@@ -354,8 +354,8 @@ fn is_stuck(version: &VersionView, node: NodeId, now_ms: u64) -> bool {
     waits && counts
 }
 
-/// The same holders with others in the places of `from` and of those who are no members any more: `to`, then the next that are
-/// free. Where nobody is, there are fewer, as long as one of them can still be lost.
+/// Replaces `from` and all former members among the holders: first with `to`, then with the next free nodes. If none is
+/// free, the roster shrinks, as long as it can still lose one holder.
 fn without(
     key: &Name,
     held: &Holders,

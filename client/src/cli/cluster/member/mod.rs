@@ -42,7 +42,7 @@ pub(crate) enum Command {
     Replace(Replace),
     /// Change a node's addresses
     Move(Relocate),
-    /// Let a node that failed a check of ECDSA signing take part again
+    /// Let a node that was banned for failing an ECDSA signing check sign again
     Unban {
         /// Name or number of the node
         #[arg(value_parser = parse::name)]
@@ -434,7 +434,7 @@ async fn list(context: &Context) -> Done {
     let state = if settled { "settled" } else { "a change of voters is in progress" };
     out.line(&format!("membership {membership} ({state})"))?;
     if proved < membership {
-        out.warn(&format!("only membership {proved} is proved so far"));
+        out.warn(&format!("the membership is proved only up to version {proved} so far"));
     }
     let rows = members.into_iter().map(|member| {
         vec![

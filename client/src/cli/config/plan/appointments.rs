@@ -71,7 +71,7 @@ impl Appointments {
                     || !old.access.subjects.is_subset(&new.access.subjects),
             );
         }
-        let dismissal = Step::order(Action::RemoveClient { name: name.clone() }, None, removal);
+        let dismissal = Step::commit(Action::RemoveClient { name: name.clone() }, None, removal);
         match target.clients.get(name) {
             Some(new) if old.access.steward_grants().is_subset(&new.access.grants) => {
                 if new.key != old.key && is_caller {
@@ -105,7 +105,7 @@ impl Appointments {
             let command = ClientCommand::SetIdentity { name: name.clone(), key: new.key, overlap_ms: 0 };
             let mut change = Change::new(difference(name, Some(old), Some(&renewed)), Restrictions::Kept);
             change.widens.push("another key acts as it".to_owned());
-            self.before.push(Step::order(command, None, change));
+            self.before.push(Step::commit(command, None, change));
         }
         if renewed != *old || cluster.unseated().contains(name) {
             let record = ClientRecord {
@@ -154,8 +154,8 @@ impl Appointments {
 
 fn refuse_for_caller<T>(name: &Name) -> Checked<T> {
     Place::of("clients").at(name).refuse(
-        "this is the client that applies the file, and would lose its role or identity before the end: let another \
-         administrator apply it",
+        "this is the client that applies the file, and would lose its role or identity before the last step: let \
+         another administrator apply it",
     )
 }
 
@@ -163,7 +163,7 @@ fn refuse_for_caller<T>(name: &Name) -> Checked<T> {
 fn appointment(name: &Name, key: PublicKey, grant: Grant, before: Option<&ClientEntry>, after: &ClientEntry) -> Step {
     let mut change = Change::new(difference(name, before, Some(after)), Restrictions::Kept);
     change.widens.push(format!("it gets the role `{}`", grant.role));
-    Step::order(Action::AddClient { name: name.clone(), key, grant }, None, change)
+    Step::commit(Action::AddClient { name: name.clone(), key, grant }, None, change)
 }
 
 /// Whether a client only gains that a new policy does not yet ask it for approvals. That must be allowed, because the

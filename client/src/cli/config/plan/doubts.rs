@@ -32,7 +32,7 @@ pub(super) fn about(plan: &Plan, file: &File, cluster: &Cluster) -> Checked<Vec<
         misspelt(&differences, "mount", mounts.filter(|path| !file.mounts.contains_key(*path)).collect()),
         unused_groups(present, &plan.target)?,
         differences.iter().copied().flat_map(minutes_for_months).collect(),
-        unguarded(file, cluster),
+        Vec::from_iter(weaker_than_defaults(file, cluster)),
     ]
     .concat())
 }
@@ -46,8 +46,11 @@ fn added<'a>(differences: &[&'a Difference], kind: &str) -> Vec<&'a str> {
 fn key_patterns<'a>(grants: &'a BTreeSet<Grant>, data_grants: &'a BTreeSet<DataGrant>) -> BTreeSet<&'a str> {
     let on_data = data_grants.iter().filter(|grant| !grant.role.is_for_secrets() && **grant != DataGrant::delegator());
     let all = grants.iter().map(|grant| &grant.keys).chain(on_data.map(|grant| &grant.pattern));
-    let creates = |pattern: &str| grants.iter().any(|grant| grant.role == Role::KeyAdmin && grant.keys == pattern);
-    all.map(String::as_str).filter(|pattern| *pattern != "*" && !creates(pattern)).collect()
+    all.map(String::as_str).filter(|pattern| *pattern != "*" && !can_create_keys(grants, pattern)).collect()
+}
+
+fn can_create_keys(grants: &BTreeSet<Grant>, pattern: &str) -> bool {
+    grants.iter().any(|grant| grant.role == Role::KeyAdmin && grant.keys == pattern)
 }
 
 /// Each pattern of keys, with the clients and login roles that have a role on it.
@@ -131,20 +134,35 @@ fn minutes_for_months(Difference { kind, name, lines, .. }: &Difference) -> Vec<
     doubts.map(|doubt| format!("{kind} `{name}`: {doubt}")).collect()
 }
 
-/// Where the cluster is less safe than the defaults would have made it. What the file does not state is no drift, so the plan
-/// alone would not show that.
-fn unguarded(file: &File, cluster: &Cluster) -> Vec<String> {
+/// Warns where the cluster is less safe than the defaults would have made it. A field that the file omits does not
+/// count as drift, so the plan alone would not show this.
+fn weaker_than_defaults(file: &File, cluster: &Cluster) -> Option<String> {
     if cluster.is_new() {
-        return Vec::new();
+        return None;
     }
-    let is_lax = |setting: &&Setting| match cluster.configuration.settings.contains(*setting) {
-        true => !setting.protects(),
-        false => setting.is_recommended(),
-    };
-    let settings = Setting::ALL.iter().filter(is_lax).filter(|setting| !file.settings.contains_key(setting.name()));
-    let mut fields = Vec::from_iter(settings.map(|setting| format!("settings.{setting}")));
+    let fields = [weak_settings(file, cluster), weak_key_rules(file, cluster)].concat();
+    (!fields.is_empty()).then(|| {
+        let fields = first_of(fields.iter());
+        format!("the cluster is less safe than the defaults, and stays so unless the file states: {fields}")
+    })
+}
+
+/// The fields of the settings that the file omits, and that have their less safe value in the cluster.
+fn weak_settings(file: &File, cluster: &Cluster) -> Vec<String> {
+    let weak = Setting::ALL.iter().filter(|setting| is_weak(**setting, cluster));
+    let omitted = weak.filter(|setting| !file.settings.contains_key(setting.name()));
+    omitted.map(|setting| format!("settings.{setting}")).collect()
+}
+
+fn is_weak(setting: Setting, cluster: &Cluster) -> bool {
+    if cluster.configuration.settings.contains(&setting) { !setting.protects() } else { setting.is_recommended() }
+}
+
+/// The fields of the backup and deletion rules that the file omits, and that are weaker than a new key's would be.
+fn weak_key_rules(file: &File, cluster: &Cluster) -> Vec<String> {
     let defaults = file.defaults.clone().unwrap_or_default();
     let wait_ms = defaults.min_deletion_wait.and_then(|text| duration_ms(&text).ok()).unwrap_or(DELETION_WAIT_MS);
+    let mut fields = Vec::new();
     for (name, key) in &cluster.keys {
         let Some(stated) = file.keys.get(name.as_str()) else { continue };
         if stated.backup.is_none() && defaults.backup != Some(false) && key.backup != Some(true) {
@@ -154,11 +172,7 @@ fn unguarded(file: &File, cluster: &Cluster) -> Vec<String> {
             fields.push(format!("keys.{name}.min_deletion_wait"));
         }
     }
-    let warning = || {
-        let fields = first_of(fields.iter());
-        format!("the cluster is less safe than the defaults, and stays so unless the file states: {fields}")
-    };
-    Vec::from_iter((!fields.is_empty()).then(warning))
+    fields
 }
 
 #[cfg(test)]

@@ -54,26 +54,33 @@ pub(super) fn gains(before: &AccessState, after: &AccessState) -> Checked<Gains>
     Ok(gains)
 }
 
-/// Those who may have a right in `interim` that neither of the other states gives them, with the reasons.
+/// The grantees who may have a right in `interim` that neither of the other states gives them, with the reasons.
 ///
 /// The roles of both states together give nothing new. A role of one under the policies, tenant or logins of the other may.
 pub(super) fn overreach(present: &AccessState, stated: &AccessState, interim: &AccessState) -> Checked<Gains> {
     let over_present = gains(present, interim)?;
     let over_stated = gains(stated, interim)?;
-    let exceeds = |state: &AccessState, gains: &Gains, grantee: &Grantee| {
-        gains.contains_key(grantee)
-            || match grantee {
-                Grantee::Client(name) => !state.clients.contains_key(name),
-                Grantee::LoginRole(name) => !state.login_roles.contains_key(name),
-            }
-    };
-    let combines = |gain: &&Gain| !matches!(gain, Gain::Role { .. } | Gain::ApprovesSubject(_) | Gain::ApprovesRole(_));
     let mut found = Gains::new();
     for (grantee, gains) in over_present.iter().chain(&over_stated) {
-        if exceeds(present, &over_present, grantee) && exceeds(stated, &over_stated, grantee) {
-            found.entry(grantee.clone()).or_default().extend(gains.iter().filter(combines).cloned());
+        if exceeds(grantee, present, &over_present) && exceeds(grantee, stated, &over_stated) {
+            let combined = gains.iter().filter(|gain| arises_from_combination(gain));
+            found.entry(grantee.clone()).or_default().extend(combined.cloned());
         }
     }
     found.retain(|_, gains| !gains.is_empty());
     Ok(found)
+}
+
+/// Whether `grantee` has more in the interim state than in `state`: it has gains over `state`, or is absent from it.
+fn exceeds(grantee: &Grantee, state: &AccessState, gains_over_state: &Gains) -> bool {
+    gains_over_state.contains_key(grantee)
+        || match grantee {
+            Grantee::Client(name) => !state.clients.contains_key(name),
+            Grantee::LoginRole(name) => !state.login_roles.contains_key(name),
+        }
+}
+
+/// Whether a gain can be new to both states. A role or a right to approve always comes from one of them.
+const fn arises_from_combination(gain: &Gain) -> bool {
+    !matches!(gain, Gain::Role { .. } | Gain::ApprovesSubject(_) | Gain::ApprovesRole(_))
 }

@@ -28,7 +28,7 @@ pub(super) fn rules(key: &KeyConfiguration, policy: KeyPolicy) -> Option<RuleCha
     let loosens = direction != Direction::Stricter || strictness::may_end_version(&key.policy, &policy);
     let [before, after] = [&key.policy, &policy].map(|policy| facts(&policy_section(policy, key.id.purpose())));
     let change = Change::new(difference(key, before, after), Restrictions::loosened_if(loosens));
-    Some(RuleChange { direction, step: Step::order(Action::SetKeyPolicy { policy }, Some(key.id), change) })
+    Some(RuleChange { direction, step: Step::commit(Action::SetKeyPolicy { policy }, Some(key.id), change) })
 }
 
 /// A new value for one of the two deletion rules.
@@ -82,7 +82,7 @@ pub(super) fn deletion(
         DeletionEdit::Lock(locked) => DeletionCommand::SetRules { locked: Some(locked), min_wait_ms: None, companion },
         DeletionEdit::MinWaitMs(ms) => DeletionCommand::SetRules { locked: None, min_wait_ms: Some(ms), companion },
     };
-    let mut step = Step::order(command, Some(key.id), change);
+    let mut step = Step::commit(command, Some(key.id), change);
     step.changes.extend(follower.and_then(|follower| edit.change_of(follower)));
     Some(RuleChange { direction: if edit.weakens(key) { Direction::Laxer } else { Direction::Stricter }, step })
 }
@@ -95,7 +95,7 @@ pub(super) fn earlier_signing(key: &KeyConfiguration, rule: Option<EarlierSignin
     // Either direction takes `--loosen`: a laxer rule signs more, and a stricter one silences versions for good.
     let change = Change::new(difference(key, earlier_facts(key.earlier), earlier_facts(rule)), Restrictions::Loosened);
     let direction = Direction::of(&key.earlier, &rule, strictness::of_earlier);
-    Some(RuleChange { direction, step: Step::order(SigningCommand::SetEarlier(rule), Some(key.id), change) })
+    Some(RuleChange { direction, step: Step::commit(SigningCommand::SetEarlier(rule), Some(key.id), change) })
 }
 
 /// The step that includes a key in backups.
@@ -103,13 +103,13 @@ pub(super) fn include(key: &KeyConfiguration, custody: &Custody) -> Step {
     let mut change =
         Change::new(difference(key, backup_facts(key.backup), backup_facts(Some(true))), Restrictions::Kept);
     change.widens.push(format!("{custody} can restore it"));
-    Step::order(BackupCommand::Include { custody: custody.digest() }, Some(key.id), change)
+    Step::commit(BackupCommand::Include { custody: custody.digest() }, Some(key.id), change)
 }
 
 /// The step that excludes a key from backups.
 pub(super) fn exclude(key: &KeyConfiguration, restrictions: Restrictions) -> Step {
     let change = Change::new(difference(key, backup_facts(key.backup), backup_facts(Some(false))), restrictions);
-    Step::order(BackupCommand::Exclude, Some(key.id), change)
+    Step::commit(BackupCommand::Exclude, Some(key.id), change)
 }
 
 fn difference(key: &KeyConfiguration, before: Vec<String>, after: Vec<String>) -> Difference {

@@ -85,7 +85,7 @@ pub(super) fn steps(
     for (name, stated) in secrets.into_iter().chain(others) {
         let place = Place::of("keys").at(name);
         if name == LOG_KEY {
-            return place.refuse("the log key has no rules to state: set `log_key` under [defaults]");
+            return place.refuse("the log key has no configurable rules: set `log_key` under [defaults]");
         }
         let name = place.check(Name::new(name))?;
         match cluster.keys.get(&name) {
@@ -100,7 +100,7 @@ impl Planner<'_> {
     fn finish(mut self) -> KeySteps {
         let configuration = &self.cluster.configuration;
         let creates = self.last.iter().any(|step| matches!(&step.work, Work::CreateKey(key) if key.custody.is_some()));
-        let includes = self.last.iter().any(|step| matches!(step.work, Work::Order { .. }));
+        let includes = self.last.iter().any(|step| matches!(step.work, Work::Commit { .. }));
         let is_in_force = |custody: &&Custody| {
             configuration.custody.as_ref().is_some_and(|record| record.current == **custody && record.next.is_none())
         };
@@ -158,7 +158,9 @@ impl Planner<'_> {
 
     fn create(&mut self, name: Name, stated: &file::Key, place: &Place) -> Checked<()> {
         if stated.id.is_some() {
-            return place.at("id").refuse("the cluster lacks this key; one with the same name would be another key");
+            return place
+                .at("id")
+                .refuse("the cluster lacks this key; a new one with the same name would be another key");
         }
         let kind = kind(&name, stated, place)?;
         let purpose = kind.purpose();
@@ -210,7 +212,7 @@ impl Planner<'_> {
         }
         if let Some(threshold) = stated.threshold {
             let place = place.at("threshold");
-            let unfit = || place.problem(format!("it is at least 2, and at most the number of holders ({count})"));
+            let unfit = || place.problem(format!("it must be at least 2, and at most the number of holders ({count})"));
             let threshold = Threshold::new(threshold, count).ok_or_else(unfit)?;
             place.admit(self.class_of(policy).map_or(Ok(()), |rules| rules.admit_threshold(threshold, count)))?;
         }
@@ -303,7 +305,8 @@ fn check_fixed(key: &KeyConfiguration, stated: &file::Key, place: &Place) -> Che
 }
 
 fn wait_ms(text: &str) -> Result<u64, String> {
-    duration_ms(text).and_then(|ms| if ms <= DESTROY_WAIT_MS { Ok(ms) } else { Err("it is at most 365d".to_owned()) })
+    duration_ms(text)
+        .and_then(|ms| if ms <= DESTROY_WAIT_MS { Ok(ms) } else { Err("it must be at most 365d".to_owned()) })
 }
 
 fn deletion(stated: &file::Key, place: &Place, before: DeletionRules) -> Checked<DeletionRules> {
@@ -327,7 +330,7 @@ fn earlier(
         None => Ok(None),
         Some(_) if purpose.protects_data() => place.refuse("this is for signing keys"),
         Some(ms) if !(1..=EarlierSigning::MAX_DURATION_MS).contains(&ms) => {
-            place.refuse("it is above 0, and at most 50y")
+            place.refuse("it must be above 0, and at most 50y")
         }
         Some(ms) => Ok(Some(if only_crls { EarlierSigning::crls(ms) } else { EarlierSigning::anything(ms) })),
     }

@@ -88,7 +88,7 @@ pub(super) enum Drift {
 #[derive(Debug)]
 pub(super) enum Work {
     /// One ordinary command, about a key or about none.
-    Order {
+    Commit {
         command: Command,
         key: Option<KeyId>,
     },
@@ -151,8 +151,8 @@ impl Step {
         Self { work, changes, outlook: Outlook::default() }
     }
 
-    fn order(command: impl Into<Command>, key: Option<KeyId>, change: Change) -> Self {
-        Self::new(Work::Order { command: command.into(), key }, change)
+    fn commit(command: impl Into<Command>, key: Option<KeyId>, change: Change) -> Self {
+        Self::new(Work::Commit { command: command.into(), key }, change)
     }
 
     fn wait(work: Work) -> Self {
@@ -163,8 +163,7 @@ impl Step {
 impl Plan {
     pub(super) fn new(Stated { file, custodians }: &Stated, cluster: &Cluster, drift: Drift) -> Checked<Self> {
         if file.cluster.trim().to_ascii_lowercase().parse::<ClusterId>().ok() != Some(cluster.id) {
-            let message =
-                format!("this is not the id of the cluster that the command reaches, which is {}", cluster.id);
+            let message = format!("this is not the id of the connected cluster, which is {}", cluster.id);
             return Place::of("cluster").refuse(message);
         }
         let mut plan = Self::default();

@@ -25,7 +25,7 @@ use crate::cli::config::cluster::Cluster;
 #[derive(Debug, Default)]
 pub(crate) struct Outlook {
     pub(crate) approvals: BTreeSet<Approval>,
-    /// Those that the backup service needs before it can write the step's key.
+    /// The approvals that the backup service needs before it can write the step's key.
     pub(crate) backup_approvals: BTreeSet<Approval>,
     pub(crate) needs_second_factor: bool,
     /// Why the step would fail, or wait for ever.
@@ -43,12 +43,11 @@ impl Plan {
     /// Gives each step its outlook.
     pub(in crate::cli::config) fn foresee(&mut self, cluster: &Cluster, circumstances: &Circumstances) {
         let Some((name, requester)) = requester(cluster).filter(|_| !self.steps.is_empty()) else { return };
-        let runs_backups = |client: &&ClientEntry| client.access.groups.iter().any(|one| one.as_str() == BACKUP_GROUP);
         let mut rehearsal = Rehearsal {
             cluster,
             circumstances,
             requester: requester.key,
-            service: self.target.clients.values().find(runs_backups).map(|client| client.key),
+            service: self.target.clients.values().find(|client| is_backup_service(client)).map(|client| client.key),
             forecast: Forecast::new(cluster.record(), &cluster.configuration, &cluster.keys),
             outlook: Outlook::default(),
         };
@@ -60,13 +59,20 @@ impl Plan {
     }
 }
 
-/// The caller. If that only reviews the plan, as an auditor does, an administrator stands in.
+fn is_backup_service(client: &ClientEntry) -> bool {
+    client.access.groups.iter().any(|group| group.as_str() == BACKUP_GROUP)
+}
+
+fn has_role(client: &ClientEntry, role: Role) -> bool {
+    client.access.grants.iter().any(|grant| grant.role == role)
+}
+
+/// The client whose requests are rehearsed: the caller, or an administrator if the caller can only review the plan.
 fn requester(cluster: &Cluster) -> Option<(&Name, &ClientEntry)> {
-    let has = |client: &ClientEntry, role| client.access.grants.iter().any(|grant| grant.role == role);
-    let clients = || cluster.configuration.access.clients.iter();
-    let caller = clients().find(|(_, client)| client.key == cluster.caller);
-    let applying = caller.filter(|(_, client)| has(client, Role::Admin) || has(client, Role::KeyAdmin));
-    applying.or_else(|| clients().find(|(_, client)| has(client, Role::Admin)))
+    let clients = &cluster.configuration.access.clients;
+    let caller = clients.iter().find(|(_, client)| client.key == cluster.caller);
+    let applying = caller.filter(|(_, client)| has_role(client, Role::Admin) || has_role(client, Role::KeyAdmin));
+    applying.or_else(|| clients.iter().find(|(_, client)| has_role(client, Role::Admin)))
 }
 
 /// Makes the requests of `apply` against a forecast.
@@ -77,15 +83,15 @@ struct Rehearsal<'a> {
     /// The identity of the backup service.
     service: Option<PublicKey>,
     forecast: Forecast,
-    /// That of the current step.
+    /// The outlook of the current step.
     outlook: Outlook,
 }
 
 impl Rehearsal<'_> {
     fn take(&mut self, work: &Work) {
         match work {
-            Work::Order { command, key } => {
-                self.order(&self.request(command.clone(), *key), *key);
+            Work::Commit { command, key } => {
+                self.commit(&self.request(command.clone(), *key), *key);
                 let included = self.cluster.keys.values().find(|known| Some(known.id) == *key);
                 if let (Command::Backup(BackupCommand::Include { .. }), Some(included)) = (command, included) {
                     self.back_up(&included.name);
@@ -94,13 +100,14 @@ impl Rehearsal<'_> {
             Work::Access { change, pieces } => {
                 let edits = pieces.iter().chain([&change.last]).flat_map(|piece| piece.edits.clone()).collect();
                 let whole = AtomicChange { replaces: change.replaces, uploaded: Vec::new(), last: Piece { edits } };
-                self.order(&self.request(ConfigCommand::Apply(whole), None), None);
+                self.commit(&self.request(ConfigCommand::Apply(whole), None), None);
             }
             // These requests move a seat, and leave the client as it is.
             Work::MoveSeats(client) => {
-                let seat = |grant| Action::AddClient { name: client.name.clone(), key: client.key, grant };
-                let unseat = Action::RemoveClient { name: client.name.clone() };
-                for action in client.grants.iter().cloned().map(seat).chain([unseat]) {
+                let grants = client.grants.iter().cloned();
+                let add = grants.map(|grant| Action::AddClient { name: client.name.clone(), key: client.key, grant });
+                let remove = Action::RemoveClient { name: client.name.clone() };
+                for action in add.chain([remove]) {
                     self.ask(&self.request(action, None));
                 }
             }
@@ -144,7 +151,7 @@ impl Rehearsal<'_> {
         request.context.extend(custody.iter().map(|custody| (ATTRIBUTE.to_owned(), custody.digest().to_string())));
         // Any id of this kind will do, if no other key has it.
         let id = Some(kind.key_id(&tagged_hash("symbolon/planned-key", name.as_str().as_bytes())));
-        self.order(&request, id);
+        self.commit(&request, id);
         if custody.is_some() {
             self.back_up(name);
         }
@@ -166,7 +173,7 @@ impl Rehearsal<'_> {
     }
 
     /// Asks, and goes on as if the request had been executed.
-    fn order(&mut self, request: &RequestBody<Command>, key: Option<KeyId>) {
+    fn commit(&mut self, request: &RequestBody<Command>, key: Option<KeyId>) {
         self.ask(request);
         if let Err(refusal) = self.forecast.follow(request, key) {
             self.refuse(refusal);
@@ -185,8 +192,9 @@ impl Rehearsal<'_> {
     }
 
     fn note_out_of_reach(&mut self, needs: &Needs) {
-        let obstacle = |rule: &Approval| format!("group `{}` has too few clients who could approve this", rule.group);
-        self.outlook.obstacles.extend(needs.out_of_reach.iter().map(obstacle));
+        for Approval { group, .. } in &needs.out_of_reach {
+            self.outlook.obstacles.insert(format!("group `{group}` has too few clients who could approve this"));
+        }
     }
 
     fn refuse(&mut self, refusal: Refusal) {

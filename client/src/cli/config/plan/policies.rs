@@ -19,60 +19,95 @@ use crate::cli::config::cluster::Cluster;
 use crate::cli::config::file::File;
 use crate::cli::config::source::{Checked, Place};
 
-/// Refuses what is certainly wrong, and returns warnings about what may be.
+/// Checks each new or changed policy. Refuses what is certainly wrong, and returns warnings about what may be.
 pub(super) fn check(file: &File, stated: &AccessState, cluster: &Cluster) -> Checked<Vec<String>> {
-    let groups = defined_groups(file, stated);
-    let is_key = |name: &str| file.keys.contains_key(name) || cluster.has_key(name);
-    let exists = |kind, name: &str| match kind {
-        Kind::Client => file.clients.contains_key(name),
-        Kind::Group => groups.contains(name),
-        Kind::LoginRole => file.login_roles.contains_key(name),
-        Kind::Role => parse::any_role(name).is_ok(),
-        Kind::Key => is_key(name),
-        Kind::Cluster => cluster.name.as_str() == name,
-        Kind::Resource => is_key(name) || cluster.name.as_str() == name,
-        Kind::Request => name == THIS_REQUEST,
-        // A file states no secrets, and its author need not see any.
-        Kind::Secret => true,
-    };
-    let absent = |kind: Kind, name: &str| format!("there is no {} `{}`", kind.noun(), excerpt(name));
+    let names = Names { file, cluster, groups: defined_groups(file, stated) };
     let stored = &cluster.configuration.access.policies;
     let mut warnings = Vec::new();
     for (name, text) in stated.policies.iter().filter(|(name, text)| stored.get(*name) != Some(*text)) {
         let place = Place::of("policies").at(name);
-        let mut warn = |warning: String| warnings.push(format!("policy `{name}`: {warning}"));
         let approvals = compile(text, &place)?;
-        for comparison in comparisons::impossible(text) {
-            if comparison.drops_restriction {
-                return place.refuse(comparison.message);
-            }
-            warn(comparison.message);
+        let mut found = check_comparisons(text, &place)?;
+        found.extend(names.check_references(text, &approvals, &place)?);
+        found.extend(approvals.iter().filter_map(|approval| approver_shortage(approval, stated)));
+        warnings.extend(found.iter().map(|warning| format!("policy `{name}`: {warning}")));
+    }
+    warnings.dedup();
+    Ok(warnings)
+}
+
+/// Warns of each comparison that can never hold, and refuses one on which a restriction depends.
+fn check_comparisons(text: &str, place: &Place) -> Checked<Vec<String>> {
+    let mut warnings = Vec::new();
+    for comparison in comparisons::impossible(text) {
+        if comparison.drops_restriction {
+            return place.refuse(comparison.message);
         }
+        warnings.push(comparison.message);
+    }
+    Ok(warnings)
+}
+
+/// A warning if the group that must approve has too few clients, or none to spare.
+fn approver_shortage(approval: &Approval, stated: &AccessState) -> Option<String> {
+    let Approval { group, needed, requester_counts, .. } = approval;
+    let found = stated.clients.values().filter(|client| client.access.groups.contains(group)).count();
+    let consequence = match found.cmp(&usize::from(*needed)) {
+        Ordering::Less => "no request can be approved",
+        Ordering::Equal if *requester_counts => "none can be lost",
+        Ordering::Equal => "none can be lost, and a member's own request can never be approved",
+        Ordering::Greater => return None,
+    };
+    Some(format!("it needs {needed} of group `{group}`, which has {found} clients: {consequence}"))
+}
+
+/// The names that a policy may refer to once the file is applied.
+struct Names<'a> {
+    file: &'a File,
+    cluster: &'a Cluster,
+    groups: BTreeSet<String>,
+}
+
+impl Names<'_> {
+    /// Refuses an entity that is an unknown role, client, group or login role, and warns of other unknown names.
+    fn check_references(&self, text: &str, approvals: &BTreeSet<Approval>, place: &Place) -> Checked<Vec<String>> {
+        let mut warnings = Vec::new();
         let approvers = approvals.iter().map(|approval| (Kind::Group, approval.group.to_string()));
         for (kind, entity) in references::entities(text).into_iter().chain(approvers) {
             match kind {
                 Kind::Role => _ = place.check(parse::any_role(&entity))?,
-                _ if exists(kind, &entity) => {}
+                _ if self.contains(kind, &entity) => {}
                 Kind::Client | Kind::Group | Kind::LoginRole => return place.refuse(undefined(kind.noun(), &entity)),
-                _ => warn(absent(kind, &entity)),
+                _ => warnings.push(absent(kind, &entity)),
             }
         }
-        for (kind, name) in references::compared(text).into_iter().filter(|(kind, name)| !exists(*kind, name)) {
-            warn(absent(kind, &name));
-        }
-        for Approval { group, needed, requester_counts, .. } in &approvals {
-            let found = stated.clients.values().filter(|client| client.access.groups.contains(group)).count();
-            let consequence = match found.cmp(&usize::from(*needed)) {
-                Ordering::Less => "no request can be approved",
-                Ordering::Equal if *requester_counts => "none can be lost",
-                Ordering::Equal => "none can be lost, and a member's own request can never be approved",
-                Ordering::Greater => continue,
-            };
-            warn(format!("it needs {needed} of group `{group}`, which has {found} clients: {consequence}"));
+        let unknown = references::compared(text).into_iter().filter(|(kind, name)| !self.contains(*kind, name));
+        warnings.extend(unknown.map(|(kind, name)| absent(kind, &name)));
+        Ok(warnings)
+    }
+
+    fn contains(&self, kind: Kind, name: &str) -> bool {
+        match kind {
+            Kind::Client => self.file.clients.contains_key(name),
+            Kind::Group => self.groups.contains(name),
+            Kind::LoginRole => self.file.login_roles.contains_key(name),
+            Kind::Role => parse::any_role(name).is_ok(),
+            Kind::Key => self.has_key(name),
+            Kind::Cluster => self.cluster.name.as_str() == name,
+            Kind::Resource => self.has_key(name) || self.cluster.name.as_str() == name,
+            Kind::Request => name == THIS_REQUEST,
+            // A file states no secrets, and its author need not see any.
+            Kind::Secret => true,
         }
     }
-    warnings.dedup();
-    Ok(warnings)
+
+    fn has_key(&self, name: &str) -> bool {
+        self.file.keys.contains_key(name) || self.cluster.has_key(name)
+    }
+}
+
+fn absent(kind: Kind, name: &str) -> String {
+    format!("there is no {} `{}`", kind.noun(), excerpt(name))
 }
 
 /// The groups that the stored and the built-in policies ask for approvals.

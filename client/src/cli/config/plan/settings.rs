@@ -76,7 +76,7 @@ fn step(
     let difference = Difference::of_facts("settings", &"", Some(before), Some(after));
     let (enable, disable) = changed.iter().copied().partition(|setting| enabled.contains(setting));
     let command = SettingsCommand::Change { enable, disable };
-    (!changed.is_empty()).then(|| Step::order(command, None, Change::new(difference, restrictions)))
+    (!changed.is_empty()).then(|| Step::commit(command, None, Change::new(difference, restrictions)))
 }
 
 pub(super) fn custody(
@@ -100,7 +100,7 @@ pub(super) fn custody(
     let Some(threshold) = Threshold::new(stated.threshold, count) else {
         return place
             .at("threshold")
-            .refuse(format!("it is at least 2, and at most the number of custodians ({count})"));
+            .refuse(format!("it must be at least 2, and at most the number of custodians ({count})"));
     };
     let delay_ms = place.parse("delay", stated.delay.as_ref(), duration_ms)?;
     let custody = Custody {
@@ -117,7 +117,7 @@ pub(super) fn custody(
     }
     let difference = Difference::of_facts("custodians", &"", latest.map(described), Some(described(&custody)));
     if let Some(record) = record.filter(|record| described(&record.current) == described(&custody)) {
-        let cancel = Step::order(BackupCommand::CancelCustodians, None, Change::new(difference, Restrictions::Kept));
+        let cancel = Step::commit(BackupCommand::CancelCustodians, None, Change::new(difference, Restrictions::Kept));
         return Ok(Planned { wanted: Some(record.current.clone()), steps: vec![cancel] });
     }
     if threshold.get() == count {
@@ -169,7 +169,7 @@ pub(super) fn classes(file: &File, cluster: &Cluster) -> Checked<Planned<BTreeMa
         let described = |rules: &ClassRules| facts(&class_section(rules));
         let difference = Difference::of_facts("class", &class, before.map(described), Some(described(&rules)));
         let command = Action::SetClass { class, rules: Some(rules.clone()) };
-        planned.steps.push(Step::order(command, None, Change::new(difference, Restrictions::loosened_if(loosens))));
+        planned.steps.push(Step::commit(command, None, Change::new(difference, Restrictions::loosened_if(loosens))));
         planned.wanted.insert(class, rules);
     }
     Ok(planned)
@@ -209,7 +209,7 @@ pub(super) fn mounts(file: &File, cluster: &Cluster) -> Checked<MountSteps> {
         let mut change = Change::new(difference, Restrictions::loosened_if(loosens));
         change.widens.extend(mount.authority.as_ref().map(|key| format!("its roles sign with key `{key}`")));
         let list = if mount.authority.is_some() { &mut steps.with_key } else { &mut steps.plain };
-        list.push(Step::order(MountCommand::Put { mount, before: before.cloned() }, None, change));
+        list.push(Step::commit(MountCommand::Put { mount, before: before.cloned() }, None, change));
     }
     Ok(steps)
 }

@@ -113,7 +113,7 @@ impl Machine {
     }
 
     /// Orders a request, and lets the voters endorse any change of the membership.
-    fn order(&mut self, body: &RequestBody<Command>) -> Result<(), Refusal> {
+    fn commit(&mut self, body: &RequestBody<Command>) -> Result<(), Refusal> {
         let request = SignedRequest::sign_command(body, &identity(ROOT));
         if let Outcome::Refused(refusal) = self.append(Payload::Request(request)) {
             return Err(refusal);
@@ -130,18 +130,18 @@ impl Machine {
     /// Takes a step that needs no holder.
     pub(super) fn take(&mut self, work: &Work) -> Result<(), Refusal> {
         match work {
-            Work::Order { command, key: None } => self.order(&self.body(command.clone())),
+            Work::Commit { command, key: None } => self.commit(&self.body(command.clone())),
             Work::Access { change, pieces } => {
                 let uploads = pieces.iter().cloned().map(ConfigCommand::Upload);
                 let mut commands = uploads.chain([ConfigCommand::Apply(change.clone())]);
-                commands.try_for_each(|command| self.order(&self.body(command)))
+                commands.try_for_each(|command| self.commit(&self.body(command)))
             }
             Work::MoveSeats(client) => {
                 let seat = |grant| Action::AddClient { name: client.name.clone(), key: client.key, grant };
                 let unseat = Action::RemoveClient { name: client.name.clone() };
                 std::iter::once(unseat).chain(client.grants.iter().cloned().map(seat)).try_for_each(|action| {
                     let context = [(SEAT_ONLY.to_owned(), String::new())].into();
-                    self.order(&RequestBody { context, ..self.body(action) })
+                    self.commit(&RequestBody { context, ..self.body(action) })
                 })
             }
             other => unreachable!("{other:?} needs holders"),

@@ -72,12 +72,14 @@ impl Dice {
             };
             let public_key = kept.unwrap_or_else(|| self.new_key());
             let mut roles = self.roles();
-            let is_steward = is_root || self.one_in(3);
-            roles.extend(is_steward.then(|| if is_root || self.one_in(2) { "admin" } else { "operator" }.to_owned()));
+            let is_membership_signer = is_root || self.one_in(3);
+            roles.extend(
+                is_membership_signer.then(|| if is_root || self.one_in(2) { "admin" } else { "operator" }.to_owned()),
+            );
             let client = file::Client {
                 public_key,
                 roles,
-                tenant: self.tenant(file).filter(|_| !is_steward),
+                tenant: self.tenant(file).filter(|_| !is_membership_signer),
                 subjects: self.some_of([called]),
             };
             file.clients.insert(called.to_owned(), client);
@@ -175,10 +177,10 @@ fn apply(machine: &mut Machine, dice: &mut Dice, file: &File) -> Result<BTreeSet
             is_changed |= matches!(step.work, Work::Access { .. });
             met.extend(match (&step.work, is_changed) {
                 (Work::MoveSeats(_), _) => Some("a new identity"),
-                (Work::Order { .. }, false) if said.starts_with("- client") => Some("an early dismissal"),
-                (Work::Order { .. }, true) if said.starts_with("- client") => Some("a late dismissal"),
-                (Work::Order { .. }, false) if said.starts_with("+ client") => Some("an early appointment"),
-                (Work::Order { .. }, true) if said.starts_with("~ client") => Some("a late appointment"),
+                (Work::Commit { .. }, false) if said.starts_with("- client") => Some("an early dismissal"),
+                (Work::Commit { .. }, true) if said.starts_with("- client") => Some("a late dismissal"),
+                (Work::Commit { .. }, false) if said.starts_with("+ client") => Some("an early appointment"),
+                (Work::Commit { .. }, true) if said.starts_with("~ client") => Some("a late appointment"),
                 _ => None,
             });
             if dice.one_in(4) {

@@ -191,7 +191,7 @@ async fn unwrap(context: &Context, args: UnwrapArgs) -> Done {
             let bytes = files::read_small(&args.ciphertext)?;
             let Some(text) = text::decode(&bytes).ok().filter(|_| Encoding::of(&bytes).is_none()) else {
                 let error = Error::new(ErrorCode::VerificationFailed, "it is not a wrapped data key").with_hint(
-                    "`symbolon decrypt` opens files, and `symbolon datakey open` what --recipient or --kek gave",
+                    "`symbolon decrypt` opens files, and `symbolon datakey open` the output of --recipient or --kek",
                 );
                 return Err(about(&args.ciphertext)(error).into());
             };

@@ -5,8 +5,8 @@ use symbolon_client::secrets::SecretPath;
 
 use crate::cli::common::parse;
 
-const PATH_FORM: &str = "a path such as shop/db-password is expected: printable text with / between segments, of at most \
-                         255 bytes, where one outside a-z A-Z 0-9 . _ - may take three";
+const PATH_FORM: &str = "a path such as shop/db-password is expected: printable text with / between segments, \
+    of at most 255 bytes, where a byte outside a-z A-Z 0-9 . _ - may count as three";
 
 /// A path as it is stored, or as Vault's clients name it. One that ends in `*` is taken for a misplaced pattern.
 pub(super) fn path(text: &str) -> Result<SecretPath, &'static str> {

@@ -28,7 +28,7 @@ pub(super) fn select(path: &SecretPath, value: &[u8], field: &str) -> Result<Zer
     };
     let Some(fields) = object(value) else {
         let whole = (field == WHOLE).then(|| Zeroizing::new(value.to_vec()));
-        return whole.ok_or_else(|| missing("it is no JSON object, so its only field is `value`"));
+        return whole.ok_or_else(|| missing("it is not a JSON object, so its only field is `value`"));
     };
     let json = fields.get(field).ok_or_else(|| missing(SHOW_ALL))?.get();
     if json == "null" {

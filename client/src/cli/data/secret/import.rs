@@ -91,7 +91,7 @@ fn read(context: &Context, file: &Path, prefix: &str) -> Done<Values> {
     let mut lines = BTreeMap::new();
     for (name, dotenv::Variable { line, value }) in variables {
         let Ok(path) = SecretPath::new(&format!("{prefix}{name}")) else {
-            return refused(&format!("the name of line {line} makes too long a path"));
+            return refused(&format!("the name on line {line} makes the path too long"));
         };
         if value.len() > limits::SECRET_BYTES {
             return refused(&format!("the value of line {line} has more than {} bytes", limits::SECRET_BYTES));

@@ -50,7 +50,7 @@ pub(crate) struct Written {
 pub(crate) struct Imported {
     /// The paths that got a new version.
     pub(crate) written: Vec<String>,
-    /// Those that had the file's value already.
+    /// The paths that already had the file's value.
     pub(crate) unchanged: Vec<String>,
     /// Null unless this command created the default key.
     pub(crate) created_key: Option<CreatedKey>,
@@ -82,7 +82,7 @@ pub(crate) struct Value<'a> {
     length: usize,
     /// The value; null with `--out`.
     base64: Option<String>,
-    /// The same, if it is UTF-8.
+    /// The value as text, if it is UTF-8.
     text: Option<&'a str>,
     file: Option<String>,
 }
@@ -108,9 +108,9 @@ pub(crate) struct History {
     current: u32,
     /// The highest version so far, which `--if-latest` compares with.
     latest: u32,
-    /// Those that are kept, ascending.
+    /// The versions that are kept, ascending.
     pub(crate) versions: Vec<Version>,
-    /// Those that have not ended.
+    /// The shares with other clients that have not ended.
     pub(crate) shares: Vec<Share>,
 }
 
@@ -192,7 +192,7 @@ pub(crate) struct Listed {
 pub(crate) struct Rewraps {
     pub(crate) done: usize,
     pub(crate) up_to_date: usize,
-    /// Those that a dry run would move.
+    /// The versions that a dry run would move.
     pub(crate) pending: usize,
     /// For approvals.
     pub(crate) waiting: usize,
@@ -208,7 +208,7 @@ pub(crate) struct Rewrap {
     pub(crate) version: u32,
     /// `KEY/VERSION`.
     pub(crate) from: String,
-    /// The same; null if that key could not be looked up.
+    /// The target, as `KEY/VERSION`; null if that key could not be looked up.
     pub(crate) to: Option<String>,
     /// `done`, `pending`, `waiting` or `failed`.
     pub(crate) state: &'static str,

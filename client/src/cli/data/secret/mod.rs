@@ -105,7 +105,7 @@ fn with_hint(error: Error) -> Error {
             "add --if-latest with the highest version that `symbolon secret history PATH` shows, or 0 for a new secret"
         }
         ErrorCode::VerificationFailed => {
-            "the stored value does not open: write it again, or use `symbolon secret rollback`"
+            "the stored value cannot be decrypted: write it again, or use `symbolon secret rollback`"
         }
         _ => return error,
     };

@@ -223,9 +223,7 @@ impl Rewrapper<'_> {
         {
             let remedy = match error.code() {
                 ErrorCode::WrongState => "back it up first",
-                ErrorCode::PermissionDenied => {
-                    "checking the backups takes a role on both keys, such as `auditor`: get one"
-                }
+                ErrorCode::PermissionDenied => "checking the backups requires a role on both keys, such as `auditor`",
                 _ => return Step::Failed(error),
             };
             return Step::Failed(Error::new(

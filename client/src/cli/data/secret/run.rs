@@ -61,7 +61,7 @@ pub(crate) struct Args {
     /// Pass this secret on the command's standard input; the value may be binary
     #[arg(long, value_name = "PATH", value_parser = source)]
     stdin: Option<Source>,
-    /// Take this field of every secret that names none with PATH#FIELD
+    /// Use this field of every secret for which PATH#FIELD names none
     #[arg(long, value_name = "NAME")]
     field: Option<String>,
     /// The command and its arguments

@@ -85,7 +85,7 @@ struct Version {
     failed_attempts: Vec<Attempt>,
     /// The share operation that runs.
     running: Option<Running>,
-    /// Its shares; null before there are any.
+    /// The version's shares; null before there are any.
     shares: Option<Shares>,
     /// How its share operations ended, the oldest first.
     operations: Vec<Ended>,
@@ -258,7 +258,7 @@ pub(crate) struct Rotations {
     /// When the plan began: with `--before` it is gone on with.
     pub(crate) before: String,
     pub(crate) done: usize,
-    /// They are rotated when others approved it.
+    /// The keys that are rotated once others approve.
     pub(crate) waiting: usize,
     pub(crate) failed: usize,
     pub(crate) pending: usize,

@@ -27,7 +27,7 @@ pub(crate) struct SharesMoved {
 /// Shares that were certified.
 #[derive(Debug, Serialize)]
 pub(crate) struct NewShares {
-    /// The same as before; null for a key that protects data.
+    /// The public key, which has not changed; null for a key that protects data.
     pub(crate) public_key: Option<String>,
     pub(crate) threshold: usize,
     pub(crate) roster: Vec<String>,

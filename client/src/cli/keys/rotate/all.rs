@@ -59,7 +59,7 @@ struct Settings {
 /// Where a key is in the plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Step {
-    /// It is to be rotated.
+    /// The key is yet to be rotated.
     Pending,
     /// This version is as new as the plan.
     Done(KeyVersion),
@@ -67,9 +67,9 @@ enum Step {
     Waiting(Digest),
     /// Nobody asked for it to sign again.
     Skipped(KeyState),
-    /// It is an RSA key, whose versions are imported.
+    /// The key is an RSA key, whose versions are imported.
     NeedsImport,
-    /// It may or may not get its new version; why that is not known.
+    /// The outcome of the rotation is unknown, for this reason.
     Unknown(String),
     /// Why it was not rotated.
     Failed(String),
@@ -119,7 +119,7 @@ pub(super) async fn run(context: &Context, many: Many, options: RotateOptions) -
     let tags = parse::tag_map(many.tags)?;
     let client = context.client(KEY_DEADLINE).await?;
     let mut found = keys::all(&client.with_confirmed_lists(), &tags, many.class).await?;
-    // Whatever is made from here on is not older. The time in a status would be one node's word.
+    // Whatever is made from here on is not older. The time in a status would be one node's unverified claim.
     let versions = found.iter().flat_map(|key| &key.view.versions);
     let start_ms = versions.map(|version| version.created_ms.saturating_add(1)).max().unwrap_or_else(now_ms);
     let before_ms = many.before.unwrap_or(start_ms);

@@ -102,7 +102,8 @@ impl Server {
         let receiver = self.receiver(&(encoded(path) + query));
         let receiver = receiver.map_err(|_| Fault::new(Cause::Unsupported, "the path cannot be put into a URL"))?;
         let call = receiver.call(self.headers(), body.map(|body| ("application/json", body)), REPLY_BYTES);
-        let answer = tokio::time::timeout(self.deadline, call).await.unwrap_or_else(|_| Err("time is up".to_owned()));
+        let answer =
+            tokio::time::timeout(self.deadline, call).await.unwrap_or_else(|_| Err("the request timed out".to_owned()));
         let answer = answer
             .map_err(|why| Fault::new(Cause::Unreachable, format!("the {} does not answer: {why}", self.side)))?;
         Ok((answer.status, Zeroizing::new(answer.body)))
@@ -113,7 +114,8 @@ impl Server {
         let (cause, verb) = match status {
             204 => return Ok(Reply { data: None, warnings: None }),
             200 => {
-                let malformed = |_| Fault::new(Cause::Refused, format!("the {side}'s reply for {path} is not Vault's"));
+                let malformed =
+                    |_| Fault::new(Cause::Refused, format!("the {side}'s reply for {path} is not in Vault's format"));
                 return serde_json::from_slice(body).map_err(malformed);
             }
             401 | 403 => (Cause::Denied, "denies"),
@@ -144,7 +146,7 @@ impl Server {
         self.query(path, "").await
     }
 
-    /// The same for a path that must exist.
+    /// Reads a path that must exist.
     pub(super) async fn existing<T: DeserializeOwned>(&self, path: &str) -> Called<T> {
         let (status, body) = self.send(path, "", None).await?;
         let absent = || Fault::new(Cause::Refused, format!("the {} has nothing at {path}", self.side));

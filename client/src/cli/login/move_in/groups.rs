@@ -22,9 +22,9 @@ const ALIASES: &str = "identity/group-alias";
 struct Group<'a> {
     /// As the source shows it.
     fields: &'a Fields,
-    /// That of its alias.
+    /// The auth mount of the group's alias.
     mount: Option<&'a Mount>,
-    /// That of the alias which it had in the target before this run.
+    /// The auth mount of the alias that the group had in the target before this run.
     former_mount: Option<&'a Mount>,
     /// Whether this run has created it.
     is_new: bool,

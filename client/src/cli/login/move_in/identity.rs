@@ -41,7 +41,7 @@ pub(super) struct Store {
 pub(super) struct Restrictions {
     is_ignored: bool,
     is_unknown: bool,
-    /// Their accessors in the source, or their types.
+    /// The mounts' accessors in the source, or their types.
     mounts: BTreeSet<String>,
 }
 

@@ -71,7 +71,7 @@ pub(crate) struct Args {
     /// Also copy the roles whose logins Vault may restrict by MFA, entities or groups that are left behind
     #[arg(long)]
     ignore_identity: bool,
-    /// Exit with 0 although this is left behind, such as `tokens` or `engine:pki`; it is still listed (repeatable)
+    /// Exit with 0 even if this is left behind, such as `tokens` or `engine:pki`; it is still listed. May be repeated
     #[arg(long, value_name = "KIND[:NAME]")]
     accept: Vec<String>,
     /// Number of items to copy concurrently, at most 64

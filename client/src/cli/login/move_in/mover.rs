@@ -60,7 +60,7 @@ impl<'a> Mover<'a> {
         }
     }
 
-    /// The same for a step that copies an item. Returns whether that is carried.
+    /// Runs a step that copies an item, and returns whether the item is carried over.
     pub(super) async fn carry(
         &self,
         kind: &'static str,

@@ -31,7 +31,7 @@ const UNENFORCED: [&str; 8] = [
 /// The source's policies, by their names.
 pub(super) struct Texts(BTreeMap<String, String>);
 
-/// Those of them that mean the same on both sides.
+/// The source's policies that mean the same in the source and in the target.
 pub(super) struct Carried(BTreeMap<String, String>);
 
 fn may_deny(policy: &str) -> bool {

@@ -22,7 +22,7 @@ pub(super) enum Cause {
     Denied,
     Differs,
     Failed,
-    /// It ends the run.
+    /// A server cannot be reached, which ends the run.
     Unreachable,
 }
 
@@ -63,7 +63,7 @@ impl Serialize for Cause {
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(super) struct Fault {
     pub(super) cause: Cause,
-    /// It never holds a secret's value, or the name of one of its fields.
+    /// The reason. It never holds a secret's value, or the name of one of its fields.
     pub(super) reason: String,
 }
 

@@ -20,7 +20,7 @@ const FORMER_NAMES: [(&str, &str); 7] = [
 /// The settings of one kind of record. Names are separated by white space.
 pub(super) struct Schema {
     pub(super) copied: &'static [&'static str],
-    /// These restrict nothing.
+    /// The settings that can be dropped, because they restrict nothing.
     pub(super) dropped: &'static str,
     /// The one value, in JSON, that the agent supports for each of these.
     pub(super) fixed: &'static [(&'static str, &'static str)],

@@ -23,7 +23,7 @@ const HIGHEST: u32 = 10_000;
 #[derive(Deserialize)]
 struct State {
     destroyed: bool,
-    /// It may lie ahead.
+    /// When the version is deleted, which may be in the future.
     deletion_time: String,
 }
 
@@ -36,7 +36,7 @@ struct History {
     /// The newest versions that can be read, without the placeholders.
     #[serde(skip)]
     values: BTreeMap<u32, Secret>,
-    /// Those that are not destroyed yet.
+    /// The placeholder versions that are not destroyed yet.
     #[serde(skip)]
     placeholders: Vec<u32>,
 }

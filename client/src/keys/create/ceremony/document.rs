@@ -19,12 +19,12 @@ use crate::base::error::Error;
 
 const FORMAT: &str = "symbolon-ceremony-v1";
 
-/// All that is left of a ceremony. Nothing in it needs a cluster.
+/// The complete record of a ceremony, which can be verified offline.
 #[derive(Debug, Clone)]
 pub struct CeremonyFile {
-    /// What was signed.
+    /// The signed plan, confirmations and attestations, and the key's certificate.
     pub record: Record,
-    /// That its digest stands in the history; none before it was closed.
+    /// The proof that the record's digest is in the history; `None` until the ceremony is closed.
     pub anchor: Option<Anchor>,
     /// How the members changed since genesis.
     pub links: Vec<Link>,
@@ -110,20 +110,21 @@ fn from_hex<T: Wire>(text: &str) -> Result<T, String> {
 
 fn failed(message: String) -> Error {
     Error::new(ErrorCode::VerificationFailed, message)
-        .with_hint("this record proves nothing: ask who gave it to you for another copy")
+        .with_hint("this record proves nothing: ask its sender for another copy")
 }
 
 impl CeremonyFile {
-    /// Reads a file and checks all of it, with the genesis file alone. A word that the evidence does not bear out is an error too.
+    /// Parses a file and verifies all of it, with only the genesis file. A readable field that contradicts the signed
+    /// evidence is an error too.
     ///
     /// # Errors
-    /// `verification_failed` with what does not hold.
+    /// `verification_failed`, naming the check that failed.
     pub fn parse(text: &str, genesis: &Genesis) -> Result<Self, Error> {
         let whole: Value =
-            serde_json::from_str(text).map_err(|error| failed(format!("no record of a ceremony: {error}")))?;
+            serde_json::from_str(text).map_err(|error| failed(format!("this is not a ceremony record: {error}")))?;
         let evidence = whole.get("evidence").unwrap_or(&Value::Null);
-        let evidence =
-            Evidence::deserialize(evidence).map_err(|error| failed(format!("no record of a ceremony: {error}")))?;
+        let evidence = Evidence::deserialize(evidence)
+            .map_err(|error| failed(format!("this is not a ceremony record: {error}")))?;
         let read = || -> Result<Self, String> {
             Ok(Self {
                 record: from_hex(&evidence.record)?,
@@ -136,13 +137,13 @@ impl CeremonyFile {
         if again == whole {
             return Ok(file);
         }
-        Err(failed("the record says something else than what was signed".to_owned()))
+        Err(failed("the record differs from what was signed".to_owned()))
     }
 
-    /// The file.
+    /// Encodes the record as a JSON file.
     ///
     /// # Errors
-    /// `verification_failed` when it does not hold.
+    /// `verification_failed` if it does not verify.
     pub fn to_json(&self, genesis: &Genesis) -> Result<String, Error> {
         let text = serde_json::to_string_pretty(&self.whole(genesis)?).map_err(|error| failed(error.to_string()))?;
         Ok(text + "\n")
@@ -157,10 +158,11 @@ impl CeremonyFile {
         Ok(Whole { ceremony: self.document(genesis)?, evidence })
     }
 
-    /// Checks everything that was signed. Gives what it proves, and the entry with its digest where it was closed.
+    /// Verifies every signature. Returns the proved facts, and the history entry with the record's digest if the
+    /// ceremony was closed.
     ///
     /// # Errors
-    /// What does not hold, in words.
+    /// A message that names the check that failed.
     pub fn verify(&self, genesis: &Genesis) -> Result<(Facts, Option<u64>), String> {
         let followed = self.followed(genesis)?;
         let facts = self.record.verify(&followed)?;

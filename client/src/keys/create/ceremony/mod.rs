@@ -32,7 +32,7 @@ use crate::trust::{bad, read};
 /// Digits of a check value that people compare, and how many stand together.
 const DIGITS: (usize, usize) = (32, 4);
 
-/// A check value as people compare it.
+/// Formats a check value for reading aloud.
 #[must_use]
 pub fn spoken(check: &Digest) -> String {
     let (digits, group) = DIGITS;
@@ -41,32 +41,32 @@ pub fn spoken(check: &Digest) -> String {
     groups.collect::<Vec<_>>().join(" ")
 }
 
-/// Whether somebody typed a check value, with white space and hyphens anywhere: the digits that are spoken, or all of them.
+/// Whether `typed` is the check value: its spoken digits or all of them, with white space and hyphens anywhere.
 #[must_use]
 pub fn is_spoken(typed: &str, check: &Digest) -> bool {
     let typed: String = typed.chars().filter(|c| !c.is_whitespace() && *c != '-').collect::<String>().to_lowercase();
     typed.len() >= DIGITS.0 && check.to_string().starts_with(&typed)
 }
 
-/// What one node shows of a key that was made in a ceremony.
+/// One node's view of a key that was created in a ceremony.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shown {
     /// The key.
     pub key: KeyId,
     /// The node.
     pub node: NodeId,
-    /// The check value of the public key that it shows.
+    /// The check value of the public key that the node reports.
     pub check: Digest,
-    /// The release that it says it runs.
+    /// The release that the node claims to run.
     pub release: String,
 }
 
-/// A ceremony as a node shows it. Only what was signed in it can be believed, and [`Record::verify`] checks that.
+/// A ceremony, according to one node. Only its signed parts can be trusted, and [`Record::verify`] checks those.
 #[derive(Debug, Clone)]
 pub struct Ceremony {
     /// Who signed what.
     pub record: CeremonyRecord,
-    /// Of the key's first version, once there is one.
+    /// The certificate of the key's first version, once there is one.
     pub certificate: Option<KeyCertificate>,
 }
 
@@ -74,7 +74,8 @@ type Answer = (CeremonyRecord, Option<KeyCertificate>);
 
 /// # Key ceremonies
 impl Client {
-    /// Asks for a key that is to be made in a ceremony. Gives the digest that every participant confirms; nothing is made yet.
+    /// Plans the creation of a key in a ceremony. Returns the digest that every participant confirms; no key is created
+    /// yet.
     ///
     /// # Errors
     /// As [`Client::create_key`], and `invalid_argument` or `not_found` for participants that do not fit.
@@ -93,7 +94,7 @@ impl Client {
         }
     }
 
-    /// Has the key of a ceremony made that this client planned. Returns once its certificate is there.
+    /// Generates the key of a ceremony that this client planned. Returns once the key is certified.
     ///
     /// # Errors
     /// `approval_needed` whose detail `missing` names who has not confirmed the plan, and as [`Client::create_key`].
@@ -109,9 +110,8 @@ impl Client {
         }
         let (request_id, said) = self.approve(proposal).await?;
         let Said::Done { outcome, .. } = said else {
-            return Err(
-                Error::new(ErrorCode::Internal, "the plan was approved and the key is not made").of_request(request_id)
-            );
+            return Err(Error::new(ErrorCode::Internal, "the plan was approved, but the key was not created")
+                .of_request(request_id));
         };
         let (key, version) = self.wait_for(name, outcome, request_id, started).await?;
         Ok(Created { key, version, request_id, enforcement: None })
@@ -120,14 +120,15 @@ impl Client {
     /// The ceremony in which a key was made.
     ///
     /// # Errors
-    /// `not_found` for a key that was made without one, and what the table has for reads.
+    /// `not_found` for a key that was made without one, and the [general errors](Client#the-error-table) of a read.
     pub async fn ceremony(&self, key: &Name) -> Result<Ceremony, Error> {
         let action = Action::ShowCeremony { name: key.clone() };
         let (record, certificate): Answer = self.read_policies("ceremony", action).await?;
         Ok(Ceremony { record, certificate })
     }
 
-    /// What one node, and no other, shows of a key that was made in a ceremony. The certificate that it shows was checked.
+    /// Asks exactly one node for its view of a key that was created in a ceremony, and verifies the certificate that it
+    /// returns.
     ///
     /// # Errors
     /// `not_found` without such a member, `unreachable`, `wrong_state` while there is no certificate, `bad_certificate` when it is false.
@@ -148,24 +149,25 @@ impl Client {
         let status: StatusView = read("status", &reply.status)?;
         let asked = self.member_id(node)?;
         let own = status.nodes.iter().find(|one| one.id == asked && status.asked == asked);
-        let own = own.ok_or_else(|| bad(format!("answers in the place of {node}")))?;
+        let own = own.ok_or_else(|| bad(format!("answered in place of {node}")))?;
         let check = check_value_of(&certified.core);
         Ok(Shown { key: id, node: own.id, check, release: own.release.clone() })
     }
 
-    /// Signs what a node showed, as the participant who answers for it.
+    /// Signs a node's view of the key, as the participant who is responsible for that node.
     ///
     /// # Errors
-    /// `wrong_check_value`, `permission_denied`, `already_exists`, `wrong_state`, and what the table has for ordered requests.
+    /// `wrong_check_value`, `permission_denied`, `already_exists`, `wrong_state`, and the
+    /// [general errors](Client#the-error-table) of a change.
     pub async fn attest(&self, shown: &Shown) -> Result<RequestId, Error> {
         let Shown { key, node, check, release } = shown.clone();
         let action = Action::AttestCeremony { node, check, release };
         let prepared = self.prepare_for(action, key, VersionSelector::All)?;
         let request = prepared.id;
-        self.order(prepared, Some(key), None).await.map(|_| request)
+        self.commit(prepared, Some(key), None).await.map(|_| request)
     }
 
-    /// The record of a ceremony as it is now, checked. It is not in the history yet: [`Client::close_ceremony`].
+    /// Fetches and verifies the current record of a ceremony. [`Client::close_ceremony`] then puts it into the history.
     ///
     /// # Errors
     /// `wrong_state` with what is missing, and as [`Client::ceremony`].
@@ -194,18 +196,18 @@ impl Client {
     /// Puts the digest of a record into the history, and the proof of that into the file. May be repeated with the same record.
     ///
     /// # Errors
-    /// `permission_denied` for who did not plan the ceremony, `wrong_state` when another record was closed before, and what the table has
-    /// for ordered requests.
+    /// `permission_denied` unless this client planned the ceremony, `wrong_state` when another record was closed
+    /// before, and the [general errors](Client#the-error-table) of a change.
     pub async fn close_ceremony(&self, file: &mut CeremonyFile) -> Result<(), Error> {
         let key = file.record.certificate.core.key;
         let digest = file.record.digest();
         let prepared = self.prepare_for(Action::CloseCeremony { record: digest }, key, VersionSelector::All)?;
         let id = prepared.id;
         let signed = prepared.change.as_ref().map(|change| change.request().clone());
-        let ordered = self.order(prepared, Some(key), None).await?;
+        let committed = self.commit(prepared, Some(key), None).await?;
         let lost = || Error::from(bad("answers without a proof that the record is in the history")).of_request(id);
-        let (request, enforcement) = signed.zip(ordered.enforcement).ok_or_else(lost)?;
-        file.anchor = Some(Anchor { request, outcome: ordered.outcome, report: enforcement.report });
+        let (request, enforcement) = signed.zip(committed.enforcement).ok_or_else(lost)?;
+        file.anchor = Some(Anchor { request, outcome: committed.outcome, report: enforcement.report });
         file.links = self.links_now();
         file.verify(self.trust().genesis()).map(drop).map_err(|what| Error::from(bad(what)).of_request(id))
     }

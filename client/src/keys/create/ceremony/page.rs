@@ -25,7 +25,7 @@ impl CeremonyFile {
     /// A page for people to print and sign: plain HTML, which loads nothing.
     ///
     /// # Errors
-    /// `verification_failed` when the record does not hold.
+    /// `verification_failed` if the record does not verify.
     pub fn to_html(&self, genesis: &Genesis) -> Result<String, Error> {
         Ok(html(&self.document(genesis)?))
     }
