@@ -264,7 +264,7 @@ fn the_service_keeps_the_later_state_of_a_cluster_that_was_rolled_back() {
     // A service that has missed the rollback continues neither the other history's chain nor its dealings.
     sh.ok(&format!("rm folder/rolled-back; {ONCE}")).says("wrote a full snapshot");
     assert_eq!(backup_of(&sh, "other1")["written"], true);
-    sh.fails(3, "version 3 of key `data` in", &format!("symbolon key rotate data; {ONCE}"));
+    sh.fails(3, "another version 3 of key `data`", &format!("symbolon key rotate data; {ONCE}"));
     assert_eq!(backup_of(&sh, "data")["written"], false);
 }
 

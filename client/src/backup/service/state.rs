@@ -136,7 +136,7 @@ impl Service<'_> {
                 {
                     let folder = self.folder.root().display();
                     let name = &key.saved.record.name;
-                    let message = format!("version {number} of key `{name}` in {folder} differs from the cluster's");
+                    let message = format!("{folder} has another version {number} of key `{name}` than the cluster");
                     return Err(self.folder.close_after_rollback(message));
                 }
             }
