@@ -278,7 +278,7 @@ fn a_client_that_cannot_see_the_backups_does_not_rewrap_secrets_out_of_them() {
          for role in reader writer; do symbolon client add mover --public-key mover.pub --role secret-$role --secret '*'; done
          symbolon key rotate data; {REWRAP}; {ONCE}; symbolon key rotate data"
     ));
-    sh.run(REWRAP).exits(3).prints("takes a role on both keys");
+    sh.run(REWRAP).exits(3).prints("requires a role on both keys");
     sh.ok("symbolon client add mover --public-key mover.pub --role auditor --key data");
     sh.run(REWRAP).exits(5).prints("has no good backup");
     sh.ok(&format!("{ONCE}; {REWRAP}"));
