@@ -41,7 +41,7 @@ pub(crate) struct Args {
     /// Let --pkcs11 programs generate and destroy keys and store certificates, under this name prefix, such as dnssec/
     #[arg(long, value_name = "PREFIX/", requires = "pkcs11", conflicts_with = "keys", value_parser = pkcs11::parse_prefix)]
     pub(super) pkcs11_generate: Option<String>,
-    /// Serve Vault's Transit, KV version 2, PKI, SSH and database engines on this HOST:PORT
+    /// Serve Vault's Transit, KV, PKI, SSH and database engines on this HOST:PORT
     #[arg(long, value_name = "ADDR", group = "task")]
     pub(super) vault: Option<String>,
     /// Serve the AWS KMS API on this HOST:PORT

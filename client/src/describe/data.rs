@@ -17,10 +17,7 @@ pub(super) fn describe(command: &Command, key: &str, version: &str) -> Option<St
         }
         Command::Evaluate(EvaluateCommand::Allow(operation)) => {
             let span = format_duration(limits::CONSENT_MS);
-            format!(
-                "{} with {version}, as often as it is asked, for {span} from the last approval on",
-                usage(operation)?
-            )
+            format!("{} with {version}, any number of times, for {span} after the last approval", usage(operation)?)
         }
         Command::Secret(command) => secret(command, key)?,
         Command::Grant(GrantCommand::Add { name, key, grant }) => {

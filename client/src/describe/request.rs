@@ -205,7 +205,7 @@ fn action(
         }
         Action::AllowSignatures => {
             let span = format_duration(limits::CONSENT_MS);
-            format!("sign these with {what}, as often as it is asked, for {span} from the last approval on:")
+            format!("sign these with {what}, any number of times, for {span} after the last approval:")
         }
         // No other action can wait for approval.
         other => format!("{}: {other:?}", other.name()),
@@ -216,8 +216,8 @@ fn action(
 fn witnesses(ceremony: &KeyCeremony, nodes: impl Fn(&[NodeId]) -> String) -> String {
     let one = |(name, one): (&Name, &Participant)| {
         let answers = nodes(&one.nodes.iter().copied().collect::<Vec<_>>());
-        let answers = if answers.is_empty() { String::new() } else { format!(", who answers for {answers}") };
-        format!("\nbefore `{name}`{answers}, with identity {}", one.identity)
+        let answers = if answers.is_empty() { String::new() } else { format!(", who is responsible for {answers}") };
+        format!("\nwitnessed by `{name}`{answers}, with identity {}", one.identity)
     };
     let people: String = ceremony.participants.iter().map(one).collect();
     format!("{people}\non nodes of release {:?}", ceremony.release)

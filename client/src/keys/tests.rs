@@ -12,7 +12,7 @@ use symbolon_rpc::v1;
 
 use crate::base::error::Error;
 use crate::keys::create::generation::is_certified;
-use crate::transport::call::order::{check_outcome, own_proposal};
+use crate::transport::call::commit::{check_outcome, own_proposal};
 use crate::transport::call::request::Proposed;
 use crate::trust::tests::{genesis, name, verified};
 use crate::trust::{Trust, check_reply, page_end};

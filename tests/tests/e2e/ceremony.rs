@@ -44,7 +44,7 @@ fn a_root_key_is_made_before_witnesses_and_the_record_proves_it() {
     let planned = cli.json(&plan(&people));
     let digest = planned["digest"].as_str().unwrap();
     let told = alice.json(&["approval", "show", digest])["what"].as_str().unwrap().to_owned();
-    assert!(told.contains("make key `root-ca`") && told.contains("before `bob`"), "{told}");
+    assert!(told.contains("make key `root-ca`") && told.contains("witnessed by `bob`"), "{told}");
 
     carl.refused(5, "not_found", &["ceremony", "confirm", digest]);
     alice.ok(&["ceremony", "confirm", digest]);

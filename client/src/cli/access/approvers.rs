@@ -57,8 +57,8 @@ pub(crate) async fn note_if_no_approvers(context: &Context, client: &Client) {
     let (Some(Approval { group, .. }), Ok(groups)) = (Approval::parse(BUILT_IN), client.groups().await) else { return };
     if groups.get(&group).is_none_or(BTreeSet::is_empty) {
         context.out.note(&format!(
-            "these custodians only hold backups; the client group `{group}`, which approves uses of master keys, is \
-             empty: see `symbolon group add`"
+            "custodians of backups approve nothing. Uses of master keys need an approval from the client group \
+             `{group}`, which is empty: see `symbolon group add`"
         ));
     }
 }

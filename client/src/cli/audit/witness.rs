@@ -57,7 +57,7 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     }
     context.out.note(&match before {
         Some(before) => format!("the history of {size} entries continues that of {}", before.size),
-        None => format!("the first checkpoint that is remembered has size {size}"),
+        None => format!("recorded a first checkpoint, of size {size}"),
     });
     context.out.line(&cosignature)
 }

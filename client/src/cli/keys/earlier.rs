@@ -156,7 +156,10 @@ pub(crate) async fn warn_of_rotated_authority(context: &Context, client: &Client
 /// Says, while there is still time, that a rotation would end a CA's revocation lists.
 pub(crate) async fn note_missing_rule(context: &Context, client: &Client, key: &VerifiedKey) {
     if client.earlier_versions(key).await.is_ok_and(|earlier| earlier.rule.is_none()) {
-        context.out.note(&format!("before this CA's key is rotated, run {}: otherwise its CRLs end", advice(key)));
+        context.out.note(&format!(
+            "before you rotate this CA's key, run {}, or it cannot revoke earlier certificates",
+            advice(key)
+        ));
     }
 }
 

@@ -71,7 +71,7 @@ pub(crate) struct Add {
     /// Name of the login role
     #[arg(value_parser = parse::name)]
     name: Name,
-    /// Kind of credential that the role accepts
+    /// Kind of credential that the role accepts; `oidc` is another name for `jwt`
     #[arg(long, value_enum)]
     method: Method,
     /// Client that may open sessions, usually an agent; it can act as any subject of this role. May be repeated

@@ -24,7 +24,7 @@ use crate::keys::lifecycle::deletion;
 use crate::keys::shares::failures::{faults, suggest_degraded};
 use crate::keys::shares::reshare::awaited;
 use crate::transport::barrier::Enforcement;
-use crate::transport::call::order::Committed;
+use crate::transport::call::commit::Committed;
 use crate::transport::client::Client;
 use crate::trust::{Trust, VerifiedKey};
 

@@ -11,7 +11,7 @@ use symbolon_protocol::state::proposals::AwaitedApproval;
 use tokio::time::{sleep, timeout};
 
 use crate::base::error::{Error, waits};
-use crate::transport::call::order::Committed;
+use crate::transport::call::commit::Committed;
 use crate::transport::call::request::Prepared;
 use crate::transport::client::Client;
 

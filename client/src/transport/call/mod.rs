@@ -5,11 +5,11 @@
 //! asks one node. `tally` counts the voters' answers. `discovery` follows the membership, and `member_links` reaches
 //! particular members.
 
+pub(crate) mod commit;
 pub(crate) mod confirm;
 pub(crate) mod discovery;
 pub(crate) mod failover;
 pub(crate) mod member_links;
-pub(crate) mod order;
 pub(crate) mod request;
 pub(crate) mod retry;
 mod tally;

@@ -24,10 +24,10 @@ pub(super) fn answer(decision: &Decision) -> String {
         } else {
             format!(", then waits for approval by {}", needed.join(" and "))
         };
-        return format!("takes a second factor, asked for by {}{then}", names.join(", "));
+        return format!("takes a second factor, asked for by policy {}{then}", names.join(", "));
     }
     if !needed.is_empty() {
-        return format!("waits for approval by {}, asked for by {}", needed.join(" and "), names.join(", "));
+        return format!("waits for approval by {}, asked for by policy {}", needed.join(" and "), names.join(", "));
     }
     match (decision.permitted, names.as_slice()) {
         (true, names) => format!("permitted by {}", names.join(", ")),

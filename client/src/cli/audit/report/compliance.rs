@@ -56,7 +56,7 @@ async fn print_policy(context: &Context) -> Done {
     if state_version >= STATE_VERSION_5 {
         context
             .out
-            .note("before you store it, make sure that `symbolon cluster settings` shows `client-suspension` as on");
+            .note("before you install this policy, make sure that `symbolon cluster settings` shows `client-suspension` as on");
     }
     context.out.raw(dual_control::policy(state_version).as_bytes())
 }

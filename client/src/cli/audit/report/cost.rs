@@ -180,15 +180,17 @@ impl Report {
         let nodes = sets * usage.holders.max(FEWEST_NODES) as f64;
         let cloud_monthly = usage.key_versions as f64 * cloud.key_version_per_month.0 + monthly / 10_000.0 * per_10000;
         let hsm_unit = hsm.purchase_per_unit.0 + MONTHS * hsm.unit_per_month.0;
-        let operations = [own.operations_per_month.0, cloud.operations_per_month.0, hsm.operations_per_month.0];
         let prices = format!(
             "Monthly prices, which --prices changes: {} a node; {} a cloud key version, and {per_10000:.3} for 10,000 requests; {} for each \
-             of {} HSMs, bought for {}; staff time {operations:?}.",
+             of {} HSMs, bought for {}; staff time {} for Symbolon, {} for the cloud and {} for the HSMs.",
             own.node_per_month.0,
             cloud.key_version_per_month.0,
             hsm.unit_per_month.0,
             hsm.units,
-            hsm.purchase_per_unit.0
+            hsm.purchase_per_unit.0,
+            own.operations_per_month.0,
+            cloud.operations_per_month.0,
+            hsm.operations_per_month.0
         );
         Self {
             prices,

@@ -179,7 +179,10 @@ impl ServiceStatus {
             .map_or_else(|| "has not written yet".to_owned(), |time| format!("last wrote at {time}"));
         match &self.unwritten_since {
             Some(since) => {
-                format!("the backup service {last}; {} changes since {since} are not written", self.unwritten_changes)
+                format!(
+                    "the backup service {last}; changes since {since} that it has yet to write: {}",
+                    self.unwritten_changes
+                )
             }
             None => format!("the backup service {last}; no change is left"),
         }

@@ -195,7 +195,9 @@ async fn begin(context: &Context, args: Begin) -> Done {
         invitation.summary()
     ))?;
     context.out.line(&format!("fingerprint {fingerprint}"))?;
-    context.out.note("send the file to each dealer, and tell them the fingerprint in person or by phone");
+    context.out.note(
+        "send the file to each custodian or owner of an old node, and tell them the fingerprint in person or by phone",
+    );
     if client.restore_steps().await.is_ok_and(|steps| steps.is_some_and(|steps| !steps.is_strict)) {
         context.out.note("this restore lets clients in even where the backup lacks a restriction; --strict does not");
     }

@@ -28,7 +28,7 @@ pub(super) async fn list(mover: &Mover<'_>) -> Done {
     // One of them is the source's token.
     let tokens = names("tokens", "auth/token/accessors").await?.len().saturating_sub(1);
     if tokens > 0 {
-        mover.leave("tokens", "*", Cause::Unsupported, format!("{tokens} in all; their holders log in again"));
+        mover.leave("tokens", "*", Cause::Unsupported, format!("{tokens} in all; their users must log in again"));
     }
     let devices = mover.attempt("audit_device", "*", async || mover.source.read("sys/audit").await).await?;
     for (path, _) in devices.flatten().into_iter().flatten() {
