@@ -19,8 +19,8 @@ pub(crate) const TRIM_ADVICE: &str =
     "make room with `symbolon audit archive create --node NODE --out FILE --trim`, or raise usage_log_max_mib";
 const DISK_ADVICE: &str = "free space in the data directory of NODE, or trim its usage log with \
                            `symbolon audit archive create --node NODE --out FILE --trim`";
-const QUARANTINE_ADVICE: &str = "a quarantined store was rolled back or runs twice: see docs/operating/recovery.md, and \
-                                 replace that node with `symbolon member replace`";
+const QUARANTINE_ADVICE: &str = "a quarantined store was rolled back or runs twice: start that node once, from its current data \
+                                 directory, or else replace it with `symbolon member replace`: see docs/operating/recovery.md";
 const HOLDERS_ADVICE: &str = "bring back the holders that `symbolon status` shows as unusable, or add holders with \
                               `symbolon key reshare KEY --roster NAMES`";
 
@@ -82,18 +82,18 @@ conditions! {
     // Time.
     /// The system clock jumped forward.
     ClockJump = "clock_jump", HolderStopped, "NodeNotReady", "ready", ClusterWarning "not-ready/clock_jump",
-        "correct the clock; if the new time is right, run `symbolon cluster set-time` or restart the node";
+        "correct the clock; if the new time is right, run `symbolon cluster set-time --confirm` or restart the node";
     /// State time is over 30 s ahead of the node's clock.
     StateTimeAhead = "state_time_ahead", NotReady, "NodeNotReady", "state_time",
         ClusterWarning "not-ready/state_time_ahead",
-        "correct the clock if it is wrong; if it is right, run `symbolon cluster set-time`";
+        "correct the clock if it is wrong; if it is right, run `symbolon cluster set-time --confirm`";
     /// State time is over 90 s behind the node's clock.
     StateTimeBehind = "state_time_behind", NotReady, "NodeNotReady", "state_time",
         ClusterWarning "not-ready/state_time_behind",
         "correct the clock if it is wrong, or wait for the node to catch up; `symbolon doctor` compares the clocks";
     /// State time has skipped more than a day that no administrator has confirmed.
     TimeUnconfirmed = "time_unconfirmed", Risk, "Condition", "state_time", ClusterWarning "time",
-        "retention and scheduled destructions lag by that much; check the clocks, then run `symbolon cluster set-time`";
+        "retention and scheduled destructions lag by that much; check the clocks, then run `symbolon cluster set-time --confirm`";
     /// A peer's clock differs by over 1 s. Beyond 10 s, log entries are rejected.
     ClockSkew = "clock_skew", Risk, "ClockSkew", "clock", ClusterWarning "clock-skew",
         "synchronise the clocks: log entries are rejected beyond 10 s; `symbolon doctor` shows which node is off";

@@ -206,9 +206,8 @@ impl Name {
     /// # Errors
     /// [`WireError::Invalid`] if it is empty, too long, or has a character that is not allowed.
     pub fn new(text: &str) -> Result<Self, WireError> {
-        let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '/');
         let starts = text.starts_with(|c: char| c.is_ascii_alphanumeric());
-        if starts && text.len() <= limits::NAME_BYTES && text.chars().all(allowed) {
+        if starts && text.len() <= limits::NAME_BYTES && text.chars().all(is_name_char) {
             Ok(Self(text.to_owned()))
         } else {
             Err(WireError::Invalid("a name (1 to 64 of a-z A-Z 0-9 . _ - /, starting with a letter or digit)"))
@@ -234,6 +233,11 @@ impl Name {
     pub fn as_str(&self) -> &str {
         &self.0
     }
+}
+
+/// Whether a character may occur in a [`Name`].
+pub(crate) const fn is_name_char(c: char) -> bool {
+    c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '/')
 }
 
 impl_fmt!(Display for Name, |this| "{}", this.0);

@@ -218,29 +218,42 @@ impl PublicKey {
 pub fn verify_batch<'a, M: AsRef<[u8]>>(
     batch: impl IntoIterator<Item = (&'a PublicKey, M, &'a Signature)>,
 ) -> Vec<bool> {
-    enum Verdict<'a> {
-        Known(bool),
-        /// The signature is valid if its R equals the next compressed point.
-        Pending(&'a Signature),
-    }
     let mut points = Vec::new();
-    let begin = |(key, message, signature): (&PublicKey, M, &'a Signature)| {
-        let Some(multiples) = key_tables::multiples_of(&key.0) else {
-            return Verdict::Known(key.verifies_without_table(message.as_ref(), signature));
-        };
-        let Some(point) = multiples.expected_commitment(&key.0, message.as_ref(), &signature.0) else {
-            return Verdict::Known(false);
-        };
-        points.push(point);
-        Verdict::Pending(signature)
-    };
-    let verdicts: Vec<_> = batch.into_iter().map(begin).collect();
+    let verdicts: Vec<_> = batch
+        .into_iter()
+        .map(|(key, message, signature)| Verdict::begin(key, message.as_ref(), signature, &mut points))
+        .collect();
     let mut encodings = EdwardsPoint::compress_batch_alloc(&points).into_iter();
-    let end = |verdict| match verdict {
-        Verdict::Known(is_good) => is_good,
-        Verdict::Pending(signature) => encodings.next().is_some_and(|found| signature.0.starts_with(found.as_bytes())),
-    };
-    verdicts.into_iter().map(end).collect()
+    verdicts
+        .into_iter()
+        .map(|verdict| match verdict {
+            Verdict::Valid => true,
+            Verdict::Invalid => false,
+            Verdict::Pending(signature) => {
+                encodings.next().is_some_and(|found| signature.0.starts_with(found.as_bytes()))
+            }
+        })
+        .collect()
+}
+
+/// What [`verify_batch`] knows about a signature before it compresses the points.
+enum Verdict<'a> {
+    Valid,
+    Invalid,
+    /// The signature is valid if its R equals the next compressed point.
+    Pending(&'a Signature),
+}
+
+impl<'a> Verdict<'a> {
+    /// Verifies a signature up to the point compression. For a pending verdict, appends the expected R to `points`.
+    fn begin(key: &PublicKey, message: &[u8], signature: &'a Signature, points: &mut Vec<EdwardsPoint>) -> Self {
+        let Some(multiples) = key_tables::multiples_of(&key.0) else {
+            return if key.verifies_without_table(message, signature) { Self::Valid } else { Self::Invalid };
+        };
+        let Some(point) = multiples.expected_commitment(&key.0, message, &signature.0) else { return Self::Invalid };
+        points.push(point);
+        Self::Pending(signature)
+    }
 }
 
 impl_fmt!(Display for PublicKey, |this| "{}", hex::encode(this.as_bytes()));

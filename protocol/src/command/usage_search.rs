@@ -79,14 +79,8 @@ impl UsageFilter {
     /// Whether a request matches, apart from its time and its actor.
     #[must_use]
     pub fn takes_request(&self, body: &RequestBody<Command>) -> bool {
-        let is_path = |wanted: &String| {
-            body.action.secret().is_some_and(|path| match wanted.strip_suffix('*') {
-                Some(prefix) => path.as_str().starts_with(prefix),
-                None => path.as_str() == wanted,
-            })
-        };
         self.key.map_or(body.purpose != Purpose::Checkpoint, |key| body.key == Some(key))
-            && self.secret.as_ref().is_none_or(is_path)
+            && self.secret.as_ref().is_none_or(|wanted| names_secret(&body.action, wanted))
             && self.action.as_ref().is_none_or(|action| action == body.action.name())
             && (self.identities.is_empty() || self.identities.contains(&body.client))
             && (self.requests.is_empty() || self.requests.contains(&body.request_id))
@@ -101,14 +95,23 @@ impl UsageFilter {
     /// Whether an actor matches.
     #[must_use]
     pub fn takes_actor(&self, actor: &Actor) -> bool {
-        let is_subject = |wanted: &String| {
-            let Some((role, subject)) = actor.subject().and_then(|label| label.split_once(':')) else { return false };
-            wanted == subject
-                || wanted.split_once(':').is_some_and(|parts| parts == (role, subject) || parts == (role, ""))
-        };
         self.client.as_ref().is_none_or(|client| actor.client() == Some(client))
-            && self.subject.as_ref().is_none_or(is_subject)
+            && self.subject.as_ref().is_none_or(|wanted| has_subject(actor, wanted))
     }
+}
+
+/// Whether a command is about the secret `wanted`, which is a path, or a prefix followed by `*`.
+fn names_secret(command: &Command, wanted: &str) -> bool {
+    command.secret().is_some_and(|path| match wanted.strip_suffix('*') {
+        Some(prefix) => path.as_str().starts_with(prefix),
+        None => path.as_str() == wanted,
+    })
+}
+
+/// Whether an actor logged in as `wanted`, which is `SUBJECT`, `ROLE:SUBJECT`, or `ROLE:` for any subject of a role.
+fn has_subject(actor: &Actor, wanted: &str) -> bool {
+    let Some((role, subject)) = actor.subject().and_then(|label| label.split_once(':')) else { return false };
+    wanted == subject || wanted.split_once(':').is_some_and(|parts| parts == (role, subject) || parts == (role, ""))
 }
 
 pub(super) fn check_limit(what: &str, count: usize, limit: usize) -> Result<(), Refusal> {

@@ -17,9 +17,7 @@ impl SecretPath {
     /// [`WireError::Invalid`] if it is too long, starts with `-`, has a character that is not allowed, or has a segment
     /// that is empty, `.` or `..`.
     pub fn new(text: &str) -> Result<Self, WireError> {
-        let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '+' | '@');
-        let is_segment = |segment: &str| !matches!(segment, "" | "." | "..") && segment.chars().all(allowed);
-        if text.len() <= limits::PATH_BYTES && !text.starts_with('-') && text.split('/').all(is_segment) {
+        if text.len() <= limits::PATH_BYTES && !text.starts_with('-') && text.split('/').all(is_path_segment) {
             return Ok(Self(text.to_owned()));
         }
         Err(WireError::Invalid(
@@ -32,6 +30,12 @@ impl SecretPath {
     pub fn as_str(&self) -> &str {
         &self.0
     }
+}
+
+/// Whether a text may stand between the slashes of a secret's path.
+fn is_path_segment(segment: &str) -> bool {
+    !matches!(segment, "" | "." | "..")
+        && segment.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '+' | '@'))
 }
 
 impl_fmt!(Display for SecretPath, |this| "{}", this.0);

@@ -135,21 +135,40 @@ pub(crate) fn store(tables: &mut Transaction<'_>, mount: &Mount) -> Result<(), S
 /// What a mount still holds, such as "secrets" or "keys", for the refusal to remove it. `None` if it holds nothing in
 /// use.
 fn contents(tables: &impl Tables, mount: &Mount) -> Result<Option<&'static str>, StoreFault> {
-    let has = |table: &[u8], prefix: &str, is_live: &dyn Fn(&[u8]) -> Result<bool, StoreFault>| {
-        let prefix = [table, prefix.as_bytes()].concat();
-        let mut states = rows(tables, &prefix).map(|row| is_live(&row?.1));
-        states.find(|state| !matches!(state, Ok(false))).unwrap_or(Ok(false))
-    };
     let rules = Rules::in_force(tables)?;
-    let is_live_secret = |value: &[u8]| Ok(keeps_mount(rules, &decode(value)?));
     let prefix = mount.engine.prefix(mount.path.as_str());
     Ok(match mount.engine {
         Engine::Database if leases::count(tables, &mount.path)? > 0 => Some("leases"),
-        Engine::Database => has(schema::SECRETS, &prefix, &is_live_secret)?.then_some("connections or roles"),
-        Engine::Kv => has(schema::SECRETS, &prefix, &is_live_secret)?.then_some("secrets"),
-        Engine::Transit => has(schema::KEY_NAMES, &prefix, &|id| is_live_key(tables, &decode(id)?))?.then_some("keys"),
-        Engine::Pki | Engine::Ssh => has(schema::CATALOG, &mount.roles_prefix(), &|_| Ok(true))?.then_some("roles"),
+        Engine::Database => has_live_secret(tables, rules, &prefix)?.then_some("connections or roles"),
+        Engine::Kv => has_live_secret(tables, rules, &prefix)?.then_some("secrets"),
+        Engine::Transit => {
+            any_row(tables, schema::KEY_NAMES, &prefix, |id| is_live_key(tables, &decode(id)?))?.then_some("keys")
+        }
+        Engine::Pki | Engine::Ssh => {
+            any_row(tables, schema::CATALOG, &mount.roles_prefix(), |_| Ok(true))?.then_some("roles")
+        }
     })
+}
+
+/// Whether a secret below `prefix` prevents the removal of its mount.
+fn has_live_secret(tables: &impl Tables, rules: &Rules, prefix: &str) -> Result<bool, StoreFault> {
+    any_row(tables, schema::SECRETS, prefix, |value| Ok(keeps_mount(rules, &decode(value)?)))
+}
+
+/// Whether the value of any row of `table` below `prefix` satisfies `test`.
+fn any_row(
+    tables: &impl Tables,
+    table: &[u8],
+    prefix: &str,
+    test: impl Fn(&[u8]) -> Result<bool, StoreFault>,
+) -> Result<bool, StoreFault> {
+    let prefix = [table, prefix.as_bytes()].concat();
+    for row in rows(tables, &prefix) {
+        if test(&row?.1)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Checks that a mount's new signing key exists. The requester's rights were checked against the key as it is now, not
@@ -162,9 +181,10 @@ pub(super) fn check_authority(tables: &impl Tables, name: &Name) -> Result<(), S
 }
 
 fn is_live_key(tables: &impl Tables, id: &KeyId) -> Result<bool, StoreFault> {
-    let is_gone = |state| matches!(state, KeyState::Destroying | KeyState::Destroyed | KeyState::Failed);
     Ok(DeletionStatus::of(tables, id)?.deleted.is_none()
-        && !records::versions(tables, id)?.iter().all(|version| is_gone(version.state)))
+        && !records::versions(tables, id)?
+            .iter()
+            .all(|version| matches!(version.state, KeyState::Destroying | KeyState::Destroyed | KeyState::Failed)))
 }
 
 fn page(tables: &impl Tables, cx: &Query<'_>, prefix: &str, after: &str) -> Result<MountPage, StoreFault> {

@@ -111,8 +111,7 @@ impl LaterChanges {
         for (id, key) in &later.keys {
             let name = &key.saved.record.name;
             let before = restored.keys.get(id);
-            let is_known = |number| before.is_some_and(|old| old.live_versions().any(|(one, _)| one == number));
-            if !key.live_versions().all(|(number, _)| is_known(number)) {
+            if has_new_version(before, key) {
                 self.extended_keys.insert(name.clone());
             }
             match before.and_then(|before| Withdrawal::between(before, key)) {
@@ -123,8 +122,9 @@ impl LaterChanges {
         }
         if let Some((old, new)) = restored.rules.as_ref().zip(later.rules.as_ref()) {
             self.compare_rules(old, new);
-            let is_newly_suspended = |name: &&Name| !restored.clients.suspended.contains_key(*name);
-            self.changed_clients.extend(later.clients.suspended.keys().filter(is_newly_suspended).cloned());
+            let suspended = later.clients.suspended.keys();
+            self.changed_clients
+                .extend(suspended.filter(|name| !restored.clients.suspended.contains_key(*name)).cloned());
             let next = |of: &Increment| of.additions.as_ref()?.rules.as_ref()?.next_custodians.clone();
             self.has_other_custodians |= later.additions.is_some() && next(restored) != next(later);
         }
@@ -321,6 +321,12 @@ impl LaterChanges {
     }
 }
 
+/// Whether a key has a live version that was not live in `before`, its state in the restored backup.
+fn has_new_version(before: Option<&KeyEntry>, key: &KeyEntry) -> bool {
+    !key.live_versions()
+        .all(|(number, _)| before.is_some_and(|old| old.live_versions().any(|(known, _)| known == number)))
+}
+
 fn mark(names: &mut BTreeSet<Name>, name: &Name, is_changed: bool) {
     if is_changed {
         names.insert(name.clone());
@@ -343,10 +349,9 @@ fn is_reconfigured(old: &KeyEntry, new: &KeyEntry) -> bool {
 /// Whether a later state lets fewer clients read a secret, or has deleted or disabled one of the versions that it had.
 fn is_withdrawn(old: &SecretRecord, later: &SecretEntry) -> bool {
     let SecretEntry::Saved(SavedSecret { record: new, .. }) = later else { return true };
-    let is_closed = |number| !new.versions.contains_key(number) || new.closed.contains_key(number);
     new.generation != old.generation
         || old.shares.iter().any(|(client, until_ms)| new.shares.get(client) < Some(until_ms))
-        || old.versions.keys().any(|number| !old.closed.contains_key(number) && is_closed(number))
+        || old.versions.keys().any(|number| old.is_open(*number) && !new.is_open(*number))
 }
 
 #[cfg(test)]

@@ -215,8 +215,7 @@ pub(super) fn check_page(limit: u32, after: &str) -> Result<(), Refusal> {
 
 /// Checks the limits on a request's attributes.
 fn check_context(context: &BTreeMap<String, String>) -> Result<(), Refusal> {
-    let fits = |text: &str| text.len() <= limits::TAG_BYTES;
-    if context.len() <= limits::CONTEXT && context.iter().all(|(k, v)| !k.is_empty() && fits(k) && fits(v)) {
+    if context.len() <= limits::CONTEXT && context.iter().all(|(name, value)| is_valid_pair(name, value)) {
         return Ok(());
     }
     let most = limits::CONTEXT;
@@ -226,10 +225,14 @@ fn check_context(context: &BTreeMap<String, String>) -> Result<(), Refusal> {
 }
 
 fn check_tags(tags: &BTreeMap<String, String>) -> Result<(), Refusal> {
-    let fits = |text: &str| text.len() <= limits::TAG_BYTES;
-    if tags.len() <= limits::TAGS && tags.iter().all(|(k, v)| !k.is_empty() && fits(k) && fits(v)) {
+    if tags.len() <= limits::TAGS && tags.iter().all(|(name, value)| is_valid_pair(name, value)) {
         return Ok(());
     }
     let message = format!("at most {} tags, names and values of at most {} bytes", limits::TAGS, limits::TAG_BYTES);
     Err(Refusal::new(ErrorCode::InvalidArgument, message))
+}
+
+/// Whether a tag or request attribute has a name, and its name and value are within the size limit.
+const fn is_valid_pair(name: &str, value: &str) -> bool {
+    !name.is_empty() && name.len() <= limits::TAG_BYTES && value.len() <= limits::TAG_BYTES
 }

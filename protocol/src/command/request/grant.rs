@@ -1,7 +1,7 @@
 //! Roles, and the keys on which a client has them.
 
 use crate::base::error::{ErrorCode, Refusal};
-use crate::base::id::Name;
+use crate::base::id::{Name, is_name_char};
 use crate::base::limits;
 use crate::model::payload;
 
@@ -60,10 +60,12 @@ impl Grant {
     /// # Errors
     /// [`Refusal`] when it could match no name.
     pub fn check(&self) -> Result<(), Refusal> {
-        let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '/' | '*');
-        if !self.keys.is_empty() && self.keys.len() <= limits::NAME_BYTES && self.keys.chars().all(allowed) {
+        if !self.keys.is_empty()
+            && self.keys.len() <= limits::NAME_BYTES
+            && self.keys.chars().all(|c| c == '*' || is_name_char(c))
+        {
             return Ok(());
         }
-        Err(Refusal::new(ErrorCode::InvalidArgument, format!("`{}` is no key name or pattern", self.keys)))
+        Err(Refusal::new(ErrorCode::InvalidArgument, format!("`{}` is not a valid key name or pattern", self.keys)))
     }
 }

@@ -56,7 +56,7 @@ impl Mount {
         let problem = if path.len() > limits::MOUNT_PATH_BYTES {
             format!("the path of a mount has at most {} bytes", limits::MOUNT_PATH_BYTES)
         } else if path.split('/').any(|segment| matches!(segment, "" | "." | "..")) {
-            "no segment of a mount's path is empty, `.` or `..`".to_owned()
+            "no segment of a mount's path may be empty, `.` or `..`".to_owned()
         } else if labels.sum::<usize>() > limits::MOUNT_LABEL_BYTES {
             format!("the description and settings of a mount have at most {} bytes", limits::MOUNT_LABEL_BYTES)
         } else if self.engine != Engine::Kv && self.rules != Default::default() {

@@ -140,7 +140,6 @@ impl Area for RestoreCommand {
     }
 
     fn check(&self) -> Result<(), Refusal> {
-        let is_beyond = |chunk: u32| usize::try_from(chunk).is_ok_and(|chunk| chunk > SNAPSHOT_BYTES / CHUNK_BYTES);
         let message = match self {
             Self::Begin(terms) | Self::BeginStrict(terms) => return terms.check(),
             Self::CloseStep(step) => return step.check(),
@@ -150,7 +149,7 @@ impl Area for RestoreCommand {
             Self::Upload { number, .. }
             | Self::Load { chunks: number, .. }
             | Self::LoadSupplemented { chunks: number, .. }
-                if is_beyond(*number) =>
+                if exceeds_snapshot_limit(*number) =>
             {
                 format!("a snapshot has at most {SNAPSHOT_BYTES} bytes")
             }
@@ -224,4 +223,9 @@ impl Area for RestoreCommand {
             | Self::ConfirmKeys(_) => None,
         }
     }
+}
+
+/// Whether a chunk number or count is higher than the largest snapshot needs.
+fn exceeds_snapshot_limit(chunk: u32) -> bool {
+    usize::try_from(chunk).is_ok_and(|chunk| chunk > SNAPSHOT_BYTES / CHUNK_BYTES)
 }

@@ -216,13 +216,17 @@ fn lacks_removed_credential(client: &ClientRecord, action: Option<&Action>) -> b
 /// The hash of an entry's writes as its leaf has it: in key order, and without the writes to the history itself.
 fn hash_of(writes: &OrderedWrites) -> Digest {
     use sha2::{Digest as _, Sha256};
-    let of_history = |key: &[u8]| [schema::TREE, schema::ROOTS, schema::PLACES].iter().any(|p| key.starts_with(p));
     let list: BTreeMap<Bytes, Option<Bytes>> = writes
         .iter()
-        .filter(|(key, _)| !of_history(key))
+        .filter(|(key, _)| !is_history_row(key))
         .map(|(key, value)| (Bytes(key.clone()), value.clone().map(Bytes)))
         .collect();
     Digest::from_bytes(Sha256::digest(encode(&list)).into())
+}
+
+/// Whether a row belongs to the tables that store the history.
+fn is_history_row(key: &[u8]) -> bool {
+    [schema::TREE, schema::ROOTS, schema::PLACES].iter().any(|table| key.starts_with(table))
 }
 
 /// The hash of a membership change's writes, read from its link record. It cannot be recomputed from `writes`, because

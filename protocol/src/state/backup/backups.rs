@@ -165,12 +165,16 @@ pub(super) fn due_versions(tables: &impl Tables, key: &KeyId) -> Result<BTreeSet
 fn included_keys(tables: &impl Tables, time_ms: u64) -> Result<Vec<KeyRecord>, Stop> {
     let mut keys = Vec::new();
     for (id, inclusion) in by_key::<Inclusion>(tables, schema::INCLUSIONS)? {
-        let is_live = |version: &VersionRecord| !matches!(version.state, KeyState::Failed | KeyState::Destroyed);
-        if inclusion.is_effective(time_ms) && records::versions(tables, &id)?.iter().any(is_live) {
+        if inclusion.is_effective(time_ms) && records::versions(tables, &id)?.iter().any(needs_backup) {
             keys.push(key_of(tables, Some(id))?);
         }
     }
     Ok(keys)
+}
+
+/// Whether a version has, or is getting, shares that a backup could protect.
+const fn needs_backup(version: &VersionRecord) -> bool {
+    !matches!(version.state, KeyState::Failed | KeyState::Destroyed)
 }
 
 /// Applies the `forbid`s on resharing a key to a client. Returns the approvals that they require, or a refusal.

@@ -14,7 +14,7 @@ use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, KeyVersion, Name};
 use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
 use crate::base::wire::{decode, encode};
-use crate::command::request::{Command, RequestBody, ServiceCommand};
+use crate::command::request::{Command, ServiceCommand};
 use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::KeyCertificate;
 use crate::format::v2::backup::{VersionId, WINDOW_MS};
@@ -272,13 +272,20 @@ fn offer<T: Tables>(
     }
     let wanted = Command::from(ServiceCommand::BeginFor(key.name));
     let is_proposed = proposals::list(tables, cx.client, false)?.iter().any(|proposal| {
-        let is_wanted = |body: RequestBody<Command>| body.client == cx.client.key && body.action == wanted;
-        // A rejection does not cover versions that were created after the request.
-        let stands = proposal.state == ProposalState::Waiting
-            || (proposal.state == ProposalState::Rejected && proposal.proposed_ms >= version.created_ms);
-        stands && proposal.request.unverified_body().is_ok_and(is_wanted)
+        is_waiting_or_rejected_since(proposal, version.created_ms)
+            && proposal
+                .request
+                .unverified_body()
+                .is_ok_and(|body| body.client == cx.client.key && body.action == wanted)
     });
     Ok(Offer::NeedsApproval { is_proposed })
+}
+
+/// Whether a proposal still waits, or was made at or after `created_ms` and rejected. A rejection does not cover
+/// versions that were created after the request.
+fn is_waiting_or_rejected_since(proposal: &proposals::ProposalView, created_ms: u64) -> bool {
+    proposal.state == ProposalState::Waiting
+        || (proposal.state == ProposalState::Rejected && proposal.proposed_ms >= created_ms)
 }
 
 fn show(tables: &impl Tables, cx: &Query<'_>, only: Option<&Name>, after: Option<&Name>) -> Result<BackupStatus, Stop> {

@@ -53,10 +53,13 @@ impl Tenancy {
 
     /// The login roles that a later state defines otherwise, or lacks.
     pub(crate) fn roles_changed_in(&self, later: &Self) -> BTreeSet<Name> {
-        let is_changed = |(name, old): &(&Name, &LoginRoleRecord)| {
-            later.login_roles.get(*name).is_none_or(|new| (&new.role, &new.secret_ids) != (&old.role, &old.secret_ids))
-        };
-        self.login_roles.iter().filter(is_changed).map(|(name, _)| name.clone()).collect()
+        let changed = self.login_roles.iter().filter(|(name, old)| !later.has_same_role(name, old));
+        changed.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Whether the login role `name` exists here, with the same definition and secret ids as `other`.
+    fn has_same_role(&self, name: &Name, other: &LoginRoleRecord) -> bool {
+        self.login_roles.get(name).is_some_and(|own| own.role == other.role && own.secret_ids == other.secret_ids)
     }
 
     pub(crate) fn is_same_apart_from_roles(&self, other: &Self) -> bool {

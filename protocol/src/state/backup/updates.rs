@@ -189,8 +189,9 @@ impl<'a> Updater<'a> {
                 self.report_step(change, RestoreStep::Schedule(lost));
             }
             (_, Command::Action(Action::CancelSchedule { number })) => {
-                let is_cancelled = |step: &RestoreStep| matches!(step, RestoreStep::Schedule(lost) if lost.key == key && lost.number == Some(*number));
-                self.change_supplement(|saved| saved.additions.steps.retain(|step| !is_cancelled(step)));
+                self.change_supplement(|saved| {
+                    saved.additions.steps.retain(|step| !is_schedule_step(step, &key, *number))
+                });
             }
             _ => {}
         }
@@ -260,8 +261,9 @@ impl<'a> Updater<'a> {
     /// Records the creation of a version that the snapshot lacks. Its number stays reserved. The previous version no
     /// longer signs unless it is resumed, and never encrypts again.
     fn supersede(&mut self, key: &KeyId, version: KeyVersion) {
-        let is_later = |saved: &&mut SavedKey| saved.versions.keys().all(|known| *known < version);
-        let Some(saved) = self.key(key).filter(is_later) else { return };
+        let Some(saved) = self.key(key).filter(|saved| saved.versions.keys().all(|known| *known < version)) else {
+            return;
+        };
         let active = saved.versions.values_mut().filter(|version| version.state == KeyState::Active);
         let state = if key.purpose().protects_data() { KeyState::Rotated } else { KeyState::Suspended };
         active.for_each(|version| version.state = state);
@@ -309,6 +311,11 @@ impl<'a> Updater<'a> {
     pub(crate) fn version(&mut self, id: &KeyId, version: KeyVersion) -> Option<&mut SavedVersion> {
         self.key(id)?.versions.get_mut(&version)
     }
+}
+
+/// Whether a restore step stands for the scheduled action `number` of a key.
+fn is_schedule_step(step: &RestoreStep, key: &Name, number: u32) -> bool {
+    matches!(step, RestoreStep::Schedule(lost) if lost.key == *key && lost.number == Some(number))
 }
 
 /// Whether `state` differs from the saved state of a version that is neither destroyed nor pending deletion.

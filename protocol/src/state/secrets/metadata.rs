@@ -120,8 +120,10 @@ pub(super) fn change(
 /// The versions of a secret that have expired, and are not also disabled or destroyed.
 pub(crate) fn expired(tables: &impl Tables, record: &SecretRecord, time_ms: u64) -> Result<BTreeSet<u32>, StoreFault> {
     let expiries = of(tables, &record.path)?.unwrap_or_default().expiries.into_iter();
-    let is_open = |number: &u32| record.versions.contains_key(number) && !record.closed.contains_key(number);
-    Ok(expiries.filter(|(number, at_ms)| *at_ms <= time_ms && is_open(number)).map(|(number, _)| number).collect())
+    Ok(expiries
+        .filter(|(number, at_ms)| *at_ms <= time_ms && record.is_open(*number))
+        .map(|(number, _)| number)
+        .collect())
 }
 
 /// Moves expiries back when state time is set back. Lifetimes keep what remains of them, and those that had ended stay

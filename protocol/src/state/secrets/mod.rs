@@ -82,6 +82,11 @@ pub struct SecretVersion {
 crate::wire_struct!(SecretVersion { key, key_version, length, created_ms, created_by, grace });
 
 impl SecretRecord {
+    /// Whether a version is kept and enabled.
+    pub(crate) fn is_open(&self, number: u32) -> bool {
+        self.versions.contains_key(&number) && !self.closed.contains_key(&number)
+    }
+
     /// An empty record whose first version will be `id`.
     pub(crate) fn starting_at(id: &SecretId) -> Self {
         let SecretId { path, generation, version } = id.clone();

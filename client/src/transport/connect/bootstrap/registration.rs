@@ -146,8 +146,8 @@ mod tests {
             ("boss", "the roles are admin, "),
             ("signer", "'signer=app-*'"),
             ("secret-reader", "what this role covers"),
-            ("signer=", "no key name or pattern"),
-            ("encrypter=a b", "no key name or pattern"),
+            ("signer=", "not a valid key name or pattern"),
+            ("encrypter=a b", "not a valid key name or pattern"),
             ("backup=app-*", "whole cluster"),
             ("admin=app-*", "whole cluster"),
         ] {

@@ -42,11 +42,13 @@ impl IpNetwork {
 
 /// Whether a text is a host name, optionally with a leading `*.` wildcard.
 pub(super) fn is_dns_name(name: &str) -> bool {
-    let label = |label: &str| {
-        let plain = label.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'));
-        plain && (1..=63).contains(&label.len())
-    };
-    name.strip_prefix("*.").unwrap_or(name).split('.').all(label)
+    name.strip_prefix("*.").unwrap_or(name).split('.').all(is_dns_label)
+}
+
+/// Whether a text is one label of a host name. Underscores are allowed.
+fn is_dns_label(label: &str) -> bool {
+    let is_plain = label.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'));
+    is_plain && (1..=63).contains(&label.len())
 }
 
 /// Whether a URI is printable ASCII without dot segments, which could escape the path that a pattern allows.

@@ -213,10 +213,8 @@ pub(super) fn activate(
     let unknown = || Refusal::new(ErrorCode::NotFound, format!("{what} is not in the snapshot, or is destroyed"));
     let key = read::<SavedKey>(tables, &schema::restored_key(id))?.filter(|key| key.record.name == core.name);
     let SavedKey { record: key, included, mut versions, controls } = key.ok_or_else(unknown)?;
-    // A version above the current one was revoked while it was staged, and never becomes the current one.
-    let has_served = |number: &KeyVersion| !cluster.has_pending_deletion() || Some(*number) <= key.current;
-    let newest = versions.keys().copied().rfind(has_served).unwrap_or(number);
-    let current = Some(number).filter(has_served);
+    let newest = versions.keys().copied().rfind(|number| may_be_current(cluster, &key, *number)).unwrap_or(number);
+    let current = may_be_current(cluster, &key, number).then_some(number);
     versions.retain(|_, saved| saved.is_restorable(cluster.has_pending_deletion()));
     let is_deleted = versions.values().all(|saved| saved.state == KeyState::Destroying);
     let saved = versions.remove(&number).filter(|saved| saved.public_key == core.public_key).ok_or_else(unknown)?;
@@ -293,4 +291,10 @@ pub(super) fn activate(
         &Inclusion { from_ms: included.then_some(0), exported: true, ..Inclusion::default() },
     );
     Ok(Change::VersionRestored { key: core.key, version: core.version, core: core.digest() })
+}
+
+/// Whether a saved version may become the restored key's current version. A version above the saved current one was
+/// revoked while it was staged, and never does.
+fn may_be_current(cluster: &ClusterRecord, key: &KeyRecord, number: KeyVersion) -> bool {
+    !cluster.has_pending_deletion() || Some(number) <= key.current
 }

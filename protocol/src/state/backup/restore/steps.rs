@@ -17,7 +17,7 @@ use crate::model::settings::Setting;
 use crate::state::access::delegation::restore::waiting_owners;
 use crate::state::audit::log_key;
 use crate::state::backup::backups::{self, BackupRecord};
-use crate::state::backup::snapshot::{SavedClient, SavedKey, SavedVersion};
+use crate::state::backup::snapshot::{SavedClient, SavedKey};
 use crate::state::backup::{custody, journal};
 use crate::state::cluster::settings;
 use crate::state::keys::controls::Controls;
@@ -216,9 +216,9 @@ pub(super) fn note_forgotten(tables: &mut Transaction<'_>) -> Result<(), StoreFa
 fn abandoned(tables: &impl Tables, saved: SavedKey) -> Result<Option<RestoreStep>, StoreFault> {
     let restored =
         BTreeSet::from_iter(records::versions(tables, &saved.record.id)?.into_iter().map(|version| version.number));
-    let is_missing = |(number, version): &(_, &SavedVersion)| version.is_live() && !restored.contains(number);
+    let missing = saved.versions.iter().filter(|(number, version)| version.is_live() && !restored.contains(*number));
     let name = saved.record.name;
-    Ok(match saved.versions.iter().map(|(number, version)| (*number, version)).filter(is_missing).count() {
+    Ok(match missing.count() {
         0 => None,
         _ if restored.is_empty() => Some(RestoreStep::LostKey(name)),
         count => Some(RestoreStep::Lost(format!("versions of key `{name}` were given up, with their data: {count}"))),
@@ -293,9 +293,8 @@ pub(super) fn add_derived(tables: &mut Transaction<'_>) -> Result<(), StoreFault
 
 /// Removes the steps that the current entry has completed.
 pub(crate) fn settle(tables: &mut Transaction<'_>) -> Result<(), StoreFault> {
-    let has_written = |table: &&[u8]| !tables.written(table).is_empty();
-    let is_about_cluster = OF_CLUSTER.iter().any(has_written);
-    let is_relevant = is_about_cluster || OF_KEY.iter().any(has_written);
+    let is_about_cluster = OF_CLUSTER.iter().any(|table| !tables.written(table).is_empty());
+    let is_relevant = is_about_cluster || OF_KEY.iter().any(|table| !tables.written(table).is_empty());
     if !is_relevant
         || record(tables)?.is_none_or(|record| record.stage == Stage::Importing)
         || tables.scan(schema::RESTORE_STEPS, b"", 1)?.is_empty()
@@ -358,9 +357,8 @@ fn is_done(tables: &impl Tables, step: &RestoreStep) -> Result<bool, StoreFault>
 fn is_done_for(tables: &impl Tables, key: &KeyRecord, step: &RestoreStep) -> Result<bool, StoreFault> {
     let versions = records::versions(tables, &key.id)?;
     let current = versions.iter().find(|version| Some(version.number) == key.current).map(|version| version.state);
-    let is_undated = |version: &VersionRecord| version.state == KeyState::Destroying && version.destruction.is_none();
     Ok(match step {
-        RestoreStep::Deletion(_) => !versions.iter().any(is_undated),
+        RestoreStep::Deletion(_) => !versions.iter().any(lacks_destruction_date),
         RestoreStep::HybridKey(_) => {
             !matches!(current, Some(KeyState::Active | KeyState::Suspended)) || !gap::lacks_ml_dsa_keys(tables, key)?
         }
@@ -368,6 +366,11 @@ fn is_done_for(tables: &impl Tables, key: &KeyRecord, step: &RestoreStep) -> Res
         RestoreStep::Schedule(schedule) => is_scheduled_or_done(tables, key, versions, schedule)?,
         _ => false,
     })
+}
+
+/// Whether a version is to be destroyed, but has no date for it yet.
+fn lacks_destruction_date(version: &VersionRecord) -> bool {
+    version.state == KeyState::Destroying && version.destruction.is_none()
 }
 
 fn is_scheduled_or_done(

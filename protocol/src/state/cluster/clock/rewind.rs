@@ -74,17 +74,21 @@ pub(super) fn tables(tables: &mut Transaction<'_>, shift: Shift, cluster: &Clust
             proposal.expires_ms = now;
         }
     })?;
-    let end_if_prolonged = |until_ms: &mut u64| {
-        if *until_ms > now.saturating_add(limits::CONSENT_MS) {
-            *until_ms = now;
-        }
-    };
-    update(tables, schema::CONSENTS, |consent: &mut Consent| end_if_prolonged(&mut consent.until_ms))?;
-    update(tables, schema::APPROVED_REPLACEMENTS, |approved: &mut Approved| end_if_prolonged(&mut approved.until_ms))?;
+    update(tables, schema::CONSENTS, |consent: &mut Consent| end_if_prolonged(&mut consent.until_ms, now))?;
+    update(tables, schema::APPROVED_REPLACEMENTS, |approved: &mut Approved| {
+        end_if_prolonged(&mut approved.until_ms, now)
+    })?;
     update(tables, schema::CLIENTS, |client: &mut ClientRecord| clamp(&mut client.added_ms))?;
     update(tables, schema::CREDENTIAL_LEASES, |lease: &mut Lease| clamp(&mut lease.opened_ms))?;
     update(tables, schema::ANCHORS, |anchor: &mut AnchorRecord| clamp(&mut anchor.time_ms))?;
     update(tables, schema::REVOCATIONS, |revocation: &mut Revocation| clamp(&mut revocation.time_ms))
+}
+
+/// Ends a consent or an approved replacement now, if setting the clock back has left it more than its full lifetime.
+const fn end_if_prolonged(until_ms: &mut u64, now: u64) {
+    if *until_ms > now.saturating_add(limits::CONSENT_MS) {
+        *until_ms = now;
+    }
 }
 
 /// Brings the next attempt of each postponed scheduled action back to its date, or to now.
