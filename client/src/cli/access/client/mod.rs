@@ -220,8 +220,8 @@ async fn assign_all(client: &Client, name: &Name, key: PublicKey, assignments: &
             Err(error) if error.code() != ErrorCode::AlreadyExists => return Err(error.into()),
             Err(error) if is_registered(client, name, key).await => last = last.or(Err(error)),
             Err(error) => {
-                let hint = "give the client's own public key, or change it with `symbolon client set-identity`; two \
-                            clients cannot share an identity";
+                let hint = "a name and a public key each belong to one client: choose another name for a new client, \
+                            or give the existing client's own public key";
                 return Err(error.with_hint(hint).into());
             }
         }
