@@ -17,7 +17,7 @@ pub use crate::state::backup::restore::gap::{SHORTEST_GAP, is_beyond_gap, lacks_
 pub use crate::state::cluster::settings::enabled as enabled_settings;
 pub use crate::state::handler::Query;
 pub use crate::state::keys::post_quantum::exposed_to as prf_key_exposed_to;
-pub use crate::state::rules::is_known_at;
+pub use crate::state::rules::{is_known_at, knows_extensions_at};
 
 /// Justifications of proposals, and approved replacements.
 pub mod approval {
@@ -120,6 +120,15 @@ pub mod import {
     pub use crate::sharing::import::{Delivery, WholeKey};
     pub use crate::state::keys::import::{ImportRecord, PROOF_ATTRIBUTE, proof_message};
     pub use crate::state::shares::turns::pending_imports;
+}
+
+/// The generation of RSA keys.
+pub mod rsa_generation {
+    pub use crate::holder::dealing::attempt::Workload;
+    pub use crate::holder::dealing::rsa::{RsaMessage, RsaProgress};
+    pub use crate::sharing::rsa_generation::party::{Next, Outgoing, Party, Round};
+    pub use crate::sharing::rsa_generation::{Fault, Generated, MESSAGE_BYTES, Terms};
+    pub use crate::state::keys::rsa_jobs::{RsaGeneration, generation};
 }
 
 /// The additional keys and the stored certificates of PKI mounts.

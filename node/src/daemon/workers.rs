@@ -16,6 +16,8 @@ type Pool = LazyLock<std::io::Result<Runtime>>;
 static FOREGROUND: Pool = LazyLock::new(|| pool(Priority::Normal, cores()));
 /// For the set-ups of ECDSA, whose steps take a second each.
 static SET_UPS: Pool = LazyLock::new(|| pool(Priority::Low, cores()));
+/// For the search for an RSA key, of which a cluster runs one at a time.
+static BACKGROUND: Pool = LazyLock::new(|| pool(Priority::Background, 1));
 static RSA: Pool = LazyLock::new(|| pool(Priority::Low, cores()));
 
 pub(super) fn cores() -> usize {
@@ -43,7 +45,12 @@ fn lower(priority: Priority) {
 }
 
 pub(super) fn queue(priority: Priority, work: Work) {
-    queue_for(if priority == Priority::Normal { &FOREGROUND } else { &SET_UPS }, work);
+    let pool = match priority {
+        Priority::Normal => &FOREGROUND,
+        Priority::Low => &SET_UPS,
+        Priority::Background | Priority::Idle => &BACKGROUND,
+    };
+    queue_for(pool, work);
 }
 
 pub(super) fn queue_rsa(work: Work) {

@@ -11,8 +11,8 @@ use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{Digest, KeyId, NodeId};
 use symbolon_protocol::identity::{PublicKey, Signature};
-use symbolon_protocol::internal::Protocol;
 use symbolon_protocol::internal::envelope::needs_envelope;
+use symbolon_protocol::internal::{Protocol, knows_extensions_at};
 use symbolon_protocol::limits;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{AsCommand, RequestBody, RequestSignature, SignatureRole, SignedRequest};
@@ -277,19 +277,32 @@ fn is_multiparty(key: KeyId) -> bool {
     }
 }
 
-/// The suites whose certificates a caller can verify.
-fn known_suites(call: &Call) -> &'static [KeySuite] {
-    match call.state_version {
-        _ if !call.all_suites => &[KeySuite::Ed25519],
-        ..=2 => &KeySuite::ALL,
-        3.. => KeySuite::KNOWN,
+/// Which certificates a caller's release can verify.
+#[derive(Clone, Copy)]
+struct Verifiable {
+    suites: &'static [KeySuite],
+    state_version: u32,
+}
+
+impl Verifiable {
+    fn by(call: &Call) -> Self {
+        let suites: &[KeySuite] = match call.state_version {
+            _ if !call.all_suites => &[KeySuite::Ed25519],
+            ..=2 => &KeySuite::ALL,
+            3.. => KeySuite::KNOWN,
+        };
+        Self { suites, state_version: call.state_version }
+    }
+
+    fn includes(self, core: &CertificateCore) -> bool {
+        self.suites.contains(&core.key.suite()) && knows_extensions_at(self.state_version, core)
     }
 }
 
-/// A key for a client. It would take the certificate of a later suite for a forgery, so it is shown none.
-fn key_bytes(mut key: KeyView, suites: &[KeySuite]) -> prost::bytes::Bytes {
-    if !suites.contains(&key.id.suite()) {
-        key.versions.iter_mut().for_each(|version| version.certificate = None);
+/// A key for a client. It would take a certificate that it cannot verify for a forgery, so it is not shown that one.
+fn key_bytes(mut key: KeyView, verifiable: Verifiable) -> prost::bytes::Bytes {
+    for version in &mut key.versions {
+        version.certificate.take_if(|certificate| !verifiable.includes(&certificate.core));
     }
     bytes_of(&key)
 }
@@ -326,7 +339,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Symbolon for ClientSe
 
     async fn order(&self, request: Request<Call>) -> Result<Response<OrderReply>, Status> {
         let in_flight = self.enter()?;
-        let suites = known_suites(request.get_ref());
+        let verifiable = Verifiable::by(request.get_ref());
         let (request, _share) = self.take(request)?;
         let committed = self.note(&in_flight, "order", &request, self.core.commit_request(request.clone()).await)?;
         let links = match committed.outcome {
@@ -342,7 +355,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Symbolon for ClientSe
             outcome: bytes_of(&committed.outcome),
             key: committed.key.map(|key| KeyReply {
                 index: committed.index,
-                key: key_bytes(key, suites),
+                key: key_bytes(key, verifiable),
                 time_ms: self.core.clock_ms(),
             }),
             barrier: committed.barrier.map(|report| bytes_of(&report)).unwrap_or_default(),
@@ -375,18 +388,18 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Symbolon for ClientSe
         let may_wait = self.limiter.free() >= FREE_TO_WAIT;
         let timeout_ms = if may_wait { request.get_ref().patience_ms.min(limits::KEY_PATIENCE_MS) } else { 0 };
         let timeout = Duration::from_millis(timeout_ms.into());
-        let suites = known_suites(request.get_ref());
+        let verifiable = Verifiable::by(request.get_ref());
         let freshness = freshness_of(request.get_ref())?;
         let (request, _share) = self.take(request)?;
         let read = Read { request: &request, freshness };
         let (index, key) = self.note(&in_flight, "show key", &request, self.core.show_key(read, timeout).await)?;
-        Ok(Response::new(KeyReply { index, key: key_bytes(key, suites), time_ms: self.core.clock_ms() }))
+        Ok(Response::new(KeyReply { index, key: key_bytes(key, verifiable), time_ms: self.core.clock_ms() }))
     }
 
     async fn list_keys(&self, request: Request<Call>) -> Result<Response<ListKeysReply>, Status> {
         let in_flight = self.enter()?;
         let signing_only = request.get_ref().signing_only;
-        let suites = known_suites(request.get_ref());
+        let verifiable = Verifiable::by(request.get_ref());
         let freshness = freshness_of(request.get_ref())?;
         let (request, _share) = self.take(request)?;
         let read = Read { request: &request, freshness };
@@ -394,7 +407,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Symbolon for ClientSe
         let (index, keys, next) = self.note(&in_flight, "list keys", &request, page)?;
         Ok(Response::new(ListKeysReply {
             index,
-            keys: keys.into_iter().map(|key| key_bytes(key, suites)).collect(),
+            keys: keys.into_iter().map(|key| key_bytes(key, verifiable)).collect(),
             next: next.unwrap_or_default(),
             time_ms: self.core.clock_ms(),
         }))

@@ -15,6 +15,8 @@ use crate::crypto::merkle::Head;
 use crate::format::v1::genesis::{NewStore, StartCertificate};
 use crate::format::v1::outcome::Outcome;
 use crate::format::v1::signing::{Commitments, Round2, Shares};
+use crate::holder::dealing::RSA_CALL;
+use crate::holder::dealing::rsa::RsaMessage;
 use crate::holder::fresh::{Question, SignedPosition};
 use crate::model::suite::KeySuite;
 use crate::schemes::evaluate::envelope::HolderCall;
@@ -189,6 +191,9 @@ pub enum PeerCall {
     Envelope(HolderCall),
     /// The leader stops, and names its successor. The bytes are Raft's own structure, as in a [`RaftCall`].
     TransferLeadership(Bytes),
+    /// A message of an RSA key generation.
+    #[doc(hidden)]
+    RsaGeneration(RsaMessage),
 }
 
 const EVALUATE: u8 = 50;
@@ -224,6 +229,10 @@ impl Wire for PeerCall {
                 TRANSFER_LEADERSHIP.put(w);
                 request.put(w);
             }
+            Self::RsaGeneration(message) => {
+                RSA_CALL.put(w);
+                message.put(w);
+            }
             Self::Tick => TICK.put(w),
             Self::Capacity => CAPACITY.put(w),
             Self::SetUpPair(suite) => (SET_UP_PAIR, *suite).put(w),
@@ -238,13 +247,14 @@ impl Wire for PeerCall {
         }
     }
     fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        if !(EVALUATE..=TRANSFER_LEADERSHIP).any(|tag| r.starts_with(tag)) {
+        if !(EVALUATE..=RSA_CALL).any(|tag| r.starts_with(tag)) {
             return WorkCall::take(r).map(Self::Work);
         }
         match u8::take(r)? {
             EVALUATE => Wire::take(r).map(Self::Evaluate),
             ENVELOPE => Wire::take(r).map(Self::Envelope),
             TRANSFER_LEADERSHIP => Wire::take(r).map(Self::TransferLeadership),
+            RSA_CALL => Wire::take(r).map(Self::RsaGeneration),
             TICK => Ok(Self::Tick),
             CAPACITY => Ok(Self::Capacity),
             SET_UP_PAIR => Wire::take(r).map(Self::SetUpPair),

@@ -119,6 +119,8 @@ pub const GENESIS_BYTES: usize = 64 * 1024;
 pub const GENERATE_ATTEMPTS: u32 = 3;
 /// Timeout of one Generate attempt in state time, milliseconds.
 pub const GENERATE_ATTEMPT_MS: u64 = 10_000;
+/// RSA key generations that run or wait for one tenant, client or login role.
+pub const RSA_JOBS_OF_ACCOUNT: usize = 16;
 /// How long an import waits for its shares in state time, milliseconds.
 pub const IMPORT_MS: u64 = 86_400_000;
 /// Imports that wait for their shares at once.

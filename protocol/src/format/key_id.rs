@@ -53,10 +53,13 @@ impl KeyId {
         if is_marked { KeyOrigin::Imported } else { KeyOrigin::Generated }
     }
 
-    /// Where a version of this key came from. A rotation generates the new version, if the suite allows that.
+    /// Where a version of this key came from. A rotation generates the new version, unless the key is RSA.
+    ///
+    /// A later version of an imported RSA key may be either, and counts as imported here.
+    /// [`KeyView::origin_of`](crate::state::view::KeyView::origin_of) reads the version's certificate.
     #[must_use]
     pub fn origin_of(&self, version: KeyVersion) -> KeyOrigin {
-        if version == KeyVersion::FIRST || !self.suite().is_generated() { self.origin() } else { KeyOrigin::Generated }
+        if version == KeyVersion::FIRST || self.suite() == KeySuite::Rsa { self.origin() } else { KeyOrigin::Generated }
     }
 
     /// This id, with the marker of `origin`.

@@ -9,6 +9,7 @@ pub mod schema;
 pub(crate) mod v1;
 pub(crate) mod v2;
 pub(crate) mod v3;
+pub(crate) mod v5;
 pub(crate) mod words;
 
 /// The highest state version that this release supports.

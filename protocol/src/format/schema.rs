@@ -285,6 +285,8 @@ pub mod replicated {
         APPROVED_REPLACEMENTS = 0x93, approved_replacement(old: NodeId => old.get().to_be_bytes());
         /// The entity and the authors behind a delegated principal, by its id.
         LINEAGES = 0x94, lineage(id: &PublicKey => id.as_bytes());
+        /// The size and the place in the queue of a running or waiting RSA key generation.
+        RSA_JOBS = 0x95, rsa_job(id: &OperationId => id.as_bytes());
         /// Who imports or imported a version into this cluster, and its public key.
         IMPORTS = b'\'', import(id: &KeyId => id.as_bytes(), number: KeyVersion => number.get().to_be_bytes());
         /// A credential lease, by mount and id.

@@ -1,6 +1,6 @@
 //! The public side of a sharing.
 
-use crate::base::id::NodeId;
+use crate::base::id::{NodeId, Threshold};
 use crate::base::wire::Bytes;
 use crate::crypto::group::Group;
 
@@ -32,6 +32,8 @@ pub(crate) struct RsaSharing {
     /// Commitments to the coefficients of degree 1 to t-1. The commitment to the constant term follows from the
     /// modulus.
     pub(crate) commitments: Vec<Bytes>,
+    /// The threshold at which the cluster generated the key. `None` if it was imported.
+    pub(crate) generated_at: Option<Threshold>,
 }
 
 /// The public side of one dealer's resharing of an RSA share.

@@ -16,7 +16,6 @@ use crate::crypto::group::polynomial::evaluate;
 use crate::crypto::rsa::{Integer, Modulus, RsaError};
 use crate::format::v1::certificate::CertificateCore;
 use crate::format::words::Word;
-use crate::model::origin::KeyOrigin;
 use crate::model::public_shares::PublicShares;
 use crate::model::suite::{KeySuite, VerifyingKey, in_group};
 
@@ -143,13 +142,6 @@ impl Delivery {
 
 fn binding(ceremony: &Ceremony, holder: NodeId, commitments: &[Word]) -> Digest {
     tagged_hash("symbolon/import/share/v1", &joined!(ceremony.digest(), holder, commitments.to_vec()))
-}
-
-impl Ceremony {
-    /// Whether the attempt is an import, in which a client deals the shares.
-    pub(crate) fn is_import(&self) -> bool {
-        self.base.is_none() && self.key.origin_of(self.version) == KeyOrigin::Imported
-    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,9 @@ pub(crate) mod escrow;
 pub mod generate;
 pub(crate) mod import;
 pub mod redistribute;
+mod replicated;
 pub(crate) mod rsa;
+pub(crate) mod rsa_generation;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 mod tests;

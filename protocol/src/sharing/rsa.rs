@@ -16,6 +16,7 @@ use rand_core::RngCore;
 use super::generate::{Ceremony, ShareSecret};
 use super::redistribute::arithmetic::Commitments;
 use super::redistribute::bridge::Dealing;
+use super::rsa_generation::Generated;
 use crate::base::collect::CollectMap as _;
 use crate::base::id::{NodeId, Threshold};
 use crate::base::identity::tagged_hash;
@@ -164,6 +165,7 @@ pub(super) fn split(
         modulus: Bytes(modulus.as_bytes().to_vec()),
         share_bits: value_bits(modulus, roster, *threshold),
         commitments: commit(modulus, &polynomial.higher)?,
+        generated_at: None,
     };
     Ok(Dealing { commitments: to_words(&sharing), subshares: polynomial.values(roster, roster)? })
 }
@@ -174,14 +176,31 @@ pub(super) fn split(
 /// - `sharing` is what the importer claims to have got from [`split`].
 ///
 /// # Errors
-/// [`RsaError::WrongShareBound`] unless its bound on shares is that of an honest importer. Otherwise as
-/// [`Sharing::of`].
+/// [`RsaError::WrongShareBound`] unless its bound on shares is that of an honest importer, and
+/// [`RsaError::MalformedWords`] if it claims to be generated. Otherwise as [`Sharing::of`].
 pub(super) fn imported(ceremony: &Ceremony, tag: &str, sharing: &[Word]) -> Result<CertificateCore, RsaError> {
     let sharing: RsaSharing = from_words(sharing)?;
     if sharing.share_bits != value_bits(&Modulus::new(&sharing.modulus.0)?, &ceremony.roster, ceremony.threshold) {
         return Err(RsaError::WrongShareBound);
     }
+    if sharing.generated_at.is_some() {
+        return Err(RsaError::MalformedWords);
+    }
     conclude(ceremony, tag, &(), &sharing)
+}
+
+/// The certificate core of a key that the attempt `ceremony` has generated.
+///
+/// # Errors
+/// As [`Sharing::of`].
+pub(crate) fn generated(ceremony: &Ceremony, generated: &Generated) -> Result<CertificateCore, RsaError> {
+    let sharing = RsaSharing {
+        modulus: generated.modulus.clone(),
+        share_bits: value_bits(&Modulus::new(&generated.modulus.0)?, &ceremony.roster, ceremony.threshold),
+        commitments: generated.commitments.clone(),
+        generated_at: Some(ceremony.threshold),
+    };
+    conclude(ceremony, "symbolon/rsa-generation/certificate/v1", &generated.transcript, &sharing)
 }
 
 /// The certificate core of the attempt `ceremony`, which results in `sharing`. Its transcript is a hash, in the domain
@@ -249,7 +268,7 @@ impl<'a> Sharing<'a> {
     /// # Errors
     /// As [`CertificateCore::rsa_sharing`]. [`RsaError::ElementNotReduced`] for a commitment.
     pub(crate) fn of(core: &'a CertificateCore) -> Result<Self, RsaError> {
-        let RsaSharing { modulus, share_bits, commitments } = core.rsa_sharing()?;
+        let RsaSharing { modulus, share_bits, commitments, .. } = core.rsa_sharing()?;
         let modulus = Modulus::new(&modulus.0)?;
         let commitments = [vec![modulus.secret_commitment()], decode_all(&modulus, &commitments)?].concat();
         Ok(Self { core, modulus, share_bits, commitments })
@@ -394,6 +413,7 @@ impl<'a> Sharing<'a> {
             modulus: Bytes(self.modulus.as_bytes().to_vec()),
             share_bits: sum_bits.max(set.constant.bits()) + 1,
             commitments: (1..ceremony.threshold.get()).map(commitment).collect::<Result<_, RsaError>>()?,
+            generated_at: self.core.rsa_generation_threshold(),
         };
         conclude(ceremony, tag, dealings, &sharing)
     }

@@ -19,7 +19,7 @@ use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::KeyCertificate;
 use crate::format::v1::key::{Purpose, Suite};
 use crate::format::v1::signing::BlameKind;
-use crate::model::kind::KeyKind;
+use crate::model::kind::{KeyKind, KeyOrigin};
 use crate::model::lifecycle::KeyState;
 use crate::model::payload::PayloadRule;
 
@@ -172,6 +172,12 @@ impl KeyView {
     #[must_use]
     pub fn version(&self, number: KeyVersion) -> Option<&VersionView> {
         self.versions.iter().find(|version| version.number == number)
+    }
+    /// Where a version came from, by its certificate. Without one, by [`KeyId::origin_of`].
+    #[must_use]
+    pub fn origin_of(&self, number: KeyVersion) -> KeyOrigin {
+        let certificate = self.version(number).and_then(|version| version.certificate.as_ref());
+        certificate.map_or_else(|| self.id.origin_of(number), |certificate| certificate.core.origin())
     }
     /// The newest version.
     #[must_use]

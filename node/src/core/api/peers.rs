@@ -178,6 +178,11 @@ impl<P: Platform> PeerRouter<P> {
                 charge(limits::PEER_CALLS)?;
                 Box::pin(self.inbound.transfer_leadership(from, &request.0)).await.map(|()| encode(&WorkAnswer::Taken))
             }
+            PeerCall::RsaGeneration(message) => {
+                charge(limits::PEER_CALLS)?;
+                self.attempts.deliver(Message::rsa(from, message));
+                Ok(encode(&WorkAnswer::Taken))
+            }
             PeerCall::Tick => {
                 charge(limits::PEER_CALLS)?;
                 Box::pin(self.evaluations.ticker.propose()).await.map(|()| encode(&WorkAnswer::Taken))

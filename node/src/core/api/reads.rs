@@ -281,6 +281,10 @@ impl<P: Platform> Reads<P> {
                 let last_use = |version| self.evaluations.last_uses.get(key, version);
                 Ok(encode(&controls::view(&self.cx.tables(), &key, last_use).or_stop(&self.cx)?))
             }
+            &Command::Key(KeyCommand::ShowGeneration(version)) => {
+                let key = query.request.body().key.ok_or_else(wrong_call)?;
+                Ok(encode(&self.attempts.rsa_generation(&key, version).or_stop(&self.cx)?))
+            }
             Command::Key(KeyCommand::Attest { version, challenge }) => {
                 self.attest(&query.request.body().key.ok_or_else(wrong_call)?, *version, challenge).await
             }

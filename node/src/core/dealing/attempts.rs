@@ -9,12 +9,12 @@ use openraft::async_runtime::Instant as _;
 use symbolon_protocol::dealing::{Attempt, EarlyMessages, Input, Message};
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::generate::{Ceremony, Phase};
-use symbolon_protocol::id::{Digest, NodeId, OperationId};
+use symbolon_protocol::id::{Digest, KeyId, KeyVersion, NodeId, OperationId};
+use symbolon_protocol::internal::rsa_generation::{self, RsaGeneration, RsaProgress, Workload};
 use symbolon_protocol::schema::replicated;
 use symbolon_protocol::state::records::OperationRecord;
 use symbolon_protocol::state::view::{KeyView, OperationPhase, OperationView};
-use symbolon_protocol::state::{next_operations, other_operations};
-use symbolon_protocol::suite::KeySuite;
+use symbolon_protocol::state::{next_operations, operation_id, other_operations};
 use symbolon_protocol::table::{StoreFault, read};
 use tokio::sync::{Notify, mpsc};
 
@@ -54,9 +54,12 @@ struct Joined {
 struct Task {
     operation: OperationId,
     inbox: mpsc::Sender<Input>,
-    /// For RSA, the sources of the inputs in the inbox. The inbox drains slowly, so each source may have only one.
-    sources: Option<BTreeSet<Option<NodeId>>>,
+    /// The most inputs of one source in the inbox, if that drains slowly.
+    quota: Option<usize>,
+    /// The number of inputs in the inbox from each source.
+    queued: BTreeMap<Option<NodeId>, usize>,
     progress: Option<(Phase, BTreeSet<NodeId>)>,
+    rsa_progress: Option<RsaProgress>,
 }
 
 /// The peer that an input came from; none for the log.
@@ -65,11 +68,21 @@ const fn source(input: &Input) -> Option<NodeId> {
 }
 
 impl Task {
+    const fn new(operation: OperationId, inbox: mpsc::Sender<Input>, quota: Option<usize>) -> Self {
+        Self { operation, inbox, quota, queued: BTreeMap::new(), progress: None, rsa_progress: None }
+    }
+
     fn push(&mut self, input: Input) {
         let Ok(permit) = self.inbox.try_reserve() else { return };
-        if self.sources.as_mut().is_none_or(|sources| sources.insert(source(&input))) {
+        let queued = self.queued.entry(source(&input)).or_default();
+        if self.quota.is_none_or(|quota| *queued < quota) {
+            *queued += 1;
             permit.send(input);
         }
+    }
+
+    fn note_taken(&mut self, input: &Input) {
+        self.queued.entry(source(input)).and_modify(|queued| *queued = queued.saturating_sub(1));
     }
 }
 
@@ -143,8 +156,7 @@ impl<P: Platform> Attempts<P> {
         let attempt = Attempt::join(ceremony, self.cx.me).filter(|_| !joined.tasks.contains_key(&digest));
         let Some(attempt) = attempt else { return };
         let (inbox, inputs) = mpsc::channel(INBOX);
-        let sources = (attempt.ceremony().key.suite() == KeySuite::Rsa).then(BTreeSet::new);
-        let mut task = Task { operation, inbox, sources, progress: None };
+        let mut task = Task::new(operation, inbox, attempt.inbox_quota());
         joined.early.take(digest).into_iter().for_each(|message| task.push(Input::Message(message)));
         joined.tasks.insert(digest, task);
         let this = Arc::clone(self);
@@ -203,12 +215,13 @@ impl<P: Platform> Attempts<P> {
                 attempt = self.feed(attempt, Input::Tick, &now_ms).await?;
             }
             let Some(tick_ms) = attempt.next_tick_ms() else { return Ok(()) };
-            lock(&self.joined).tasks.entry(digest).and_modify(|task| task.progress = attempt.progress());
+            lock(&self.joined).tasks.entry(digest).and_modify(|task| {
+                task.progress = attempt.progress();
+                task.rsa_progress = attempt.rsa_progress(now_ms());
+            });
             match P::timeout(Duration::from_millis(tick_ms.saturating_sub(now_ms())), inputs.recv()).await {
                 Ok(Some(input)) => {
-                    if let Some(Task { sources: Some(sources), .. }) = lock(&self.joined).tasks.get_mut(&digest) {
-                        sources.remove(&source(&input));
-                    }
+                    lock(&self.joined).tasks.entry(digest).and_modify(|task| task.note_taken(&input));
                     attempt = self.feed(attempt, input, &now_ms).await?;
                 }
                 Ok(None) => return Ok(()),
@@ -227,19 +240,37 @@ impl<P: Platform> Attempts<P> {
         let mut next = Some(input);
         while let Some(input) = next {
             let step;
-            if attempt.ceremony().key.suite() == KeySuite::Rsa {
-                let now_ms = now_ms();
-                let mut rng = self.cx.env.rng();
-                let handle = move |host: &DealingHost<P>| (attempt.handle(input, host, now_ms, &mut rng), attempt);
-                (step, attempt) = self.host.on_worker(handle).await?;
-            } else {
-                let is_expensive = attempt.is_expensive(&input);
-                let handle = || attempt.handle(input, &*self.host, now_ms(), &mut self.cx.env.rng());
-                step = if is_expensive { self.host.in_turn(handle).await } else { handle() };
+            match attempt.workload(&input) {
+                Workload::Light => step = attempt.handle(input, &*self.host, now_ms(), &mut self.cx.env.rng()),
+                Workload::Heavy => {
+                    step = self
+                        .host
+                        .in_turn(|| attempt.handle(input, &*self.host, now_ms(), &mut self.cx.env.rng()))
+                        .await;
+                }
+                workload @ (Workload::Worker | Workload::Background) => {
+                    let now_ms = now_ms();
+                    let mut rng = self.cx.env.rng();
+                    let handle = move |host: &DealingHost<P>| (attempt.handle(input, host, now_ms, &mut rng), attempt);
+                    (step, attempt) = match workload {
+                        Workload::Background => self.host.in_background(handle).await?,
+                        _ => self.host.on_worker(handle).await?,
+                    };
+                }
             }
             next = self.host.perform(step.or_stop(&self.cx)?).await?.staged.map(Input::Staged);
         }
         Ok(attempt)
+    }
+
+    /// The generation of an RSA version, with its progress if this node takes part.
+    pub(crate) fn rsa_generation(&self, key: &KeyId, version: KeyVersion) -> Result<Option<RsaGeneration>, StoreFault> {
+        let Some(mut generation) = rsa_generation::generation(&self.cx.tables(), key, version)? else {
+            return Ok(None);
+        };
+        let attempt = self.current_attempt(&operation_id(key, version))?;
+        generation.progress = attempt.and_then(|digest| lock(&self.joined).tasks.get(&digest)?.rsa_progress);
+        Ok(Some(generation))
     }
 
     /// Adds the progress of running key generations to the view of a key.
@@ -275,10 +306,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slow_inbox_has_one_place_for_each_source() {
-        for (sources, expected) in [(None, 3), (Some(BTreeSet::new()), 1)] {
+    fn a_slow_inbox_has_a_quota_for_each_source() {
+        for (quota, expected) in [(None, 3), (Some(1), 1), (Some(2), 2)] {
             let (inbox, inputs) = mpsc::channel(INBOX);
-            let mut task = Task { operation: OperationId::from_bytes([1; _]), inbox, sources, progress: None };
+            let mut task = Task::new(OperationId::from_bytes([1; _]), inbox, quota);
             (0..3).for_each(|_| task.push(Input::Log));
             assert_eq!(inputs.len(), expected);
         }

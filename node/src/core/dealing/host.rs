@@ -103,6 +103,15 @@ impl<P: Platform> DealingHost<P> {
         self.cx.compute(Priority::Normal, move || compute(&this)).await
     }
 
+    /// Runs a step of the search for an RSA key, which yields to all other work and still advances on a busy host.
+    pub(super) async fn in_background<R: Send + 'static>(
+        self: &Arc<Self>,
+        compute: impl FnOnce(&Self) -> R + Send + 'static,
+    ) -> Result<R, Refusal> {
+        let this = Arc::clone(self);
+        self.cx.compute(Priority::Background, move || compute(&this)).await
+    }
+
     /// Makes a step durable and performs its effects.
     pub(super) async fn perform(self: &Arc<Self>, step: Step<Effect>) -> Result<Performed, Refusal> {
         let (writes, sealed) = step.split();

@@ -8,7 +8,7 @@ use crate::base::error::Refusal;
 use crate::base::id::{Digest, KeyVersion};
 use crate::model::deletion::{DeletionRules, check_wait};
 use crate::model::event_kind::Kind;
-use crate::model::suite::VerifyingKey;
+use crate::model::suite::{KeySuite, VerifyingKey};
 
 /// A step of an import.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -93,10 +93,17 @@ impl Area for ImportCommand {
             } => {
                 check_wait(rules.min_wait_ms)?;
                 policy.check_for(public_key.suite().into())?;
+                // State versions 3 and 4 refuse this before anything else, and the history records that.
+                if public_key.suite() == KeySuite::Rsa && policy.rotate_every_ms.is_some() {
+                    return invalid(
+                        "an RSA key gets its rotation interval after the import: give --rotate-every never, and \
+                         then set it with `symbolon key policy`",
+                    );
+                }
                 action.check()
             }
             Self::Begin { .. } => invalid("an import creates a key, without a ceremony"),
-            Self::Rotate { public_key, .. } if public_key.suite().is_generated() => {
+            Self::Rotate { public_key, .. } if public_key.suite() != KeySuite::Rsa => {
                 invalid(format!("a new version of suite {} is generated, not imported", public_key.suite()))
             }
             Self::Rotate { action: action @ Action::RotateKey { .. }, .. } => action.check(),

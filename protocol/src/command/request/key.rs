@@ -16,7 +16,9 @@ use crate::model::kind::KeyKind;
 use crate::model::origin::KeyOrigin;
 use crate::model::purpose::KeyPurpose;
 use crate::model::roster::RosterPlan;
-use crate::model::suite::KeySuite;
+use crate::model::suite::{KeySuite, NO_RSA, RsaSize};
+
+const CEREMONY_LIMITS: &str = "only signing keys are created in a ceremony, and without deletion rules";
 
 /// Creates a key that release 0.1.0 does not have, controls a key that protects data, or attests any key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,6 +73,30 @@ pub enum KeyCommand {
     RotatePostQuantum(Action),
     /// Asks which post-quantum versions have a PRF key that a former member may know, and which members those are.
     ShowExposed,
+    /// Creates an RSA key. Its generation may wait for others, and takes seconds to minutes.
+    CreateRsa {
+        /// The size of the key.
+        size: RsaSize,
+        /// The key's deletion rules.
+        rules: DeletionRules,
+        /// Whether the key is excluded from backups, whatever the cluster settings.
+        no_backup: bool,
+        /// The key that the new key succeeds or accompanies. Access is then decided on the parent's name.
+        parent: Option<KeyId>,
+        /// An [`Action::CreateKey`].
+        action: Action,
+    },
+    /// Rotates an RSA key to a version of this size. A plain rotation keeps the size.
+    RotateRsa {
+        /// The size of the new version.
+        size: RsaSize,
+        /// An [`Action::RotateKey`].
+        action: Action,
+    },
+    /// Cancels the generation of an RSA version. Unlike a revocation, it is refused if the version is done.
+    CancelGeneration(KeyVersion),
+    /// Asks how far the generation of an RSA version has come.
+    ShowGeneration(KeyVersion),
 }
 crate::wire_enum!(KeyCommand {
     1 => Create { purpose, action },
@@ -82,6 +108,10 @@ crate::wire_enum!(KeyCommand {
     7 => CreateWithRules { purpose, suite, rules, no_backup, parent, post_quantum, action },
     8 => RotatePostQuantum(action),
     9 => ShowExposed,
+    10 => CreateRsa { size, rules, no_backup, parent, action },
+    11 => RotateRsa { size, action },
+    12 => CancelGeneration(version),
+    13 => ShowGeneration(version),
 });
 
 /// The arguments of a key creation, in the form common to all commands that create a key.
@@ -99,6 +129,8 @@ pub(crate) struct CreateKey<'a> {
     pub(crate) no_backup: bool,
     pub(crate) parent: Option<KeyId>,
     pub(crate) post_quantum: bool,
+    /// The size of an RSA key that is to be generated.
+    pub(crate) rsa_size: Option<RsaSize>,
 }
 
 /// Refuses a purpose whose keys cannot be post-quantum.
@@ -135,10 +167,14 @@ impl Command {
             no_backup: false,
             parent: None,
             post_quantum: false,
+            rsa_size: None,
         };
         Some(match *self {
             Self::Key(KeyCommand::CreateWithRules { rules, no_backup, parent, post_quantum, .. }) => {
                 CreateKey { deletion: rules, no_backup, parent, post_quantum, ..plain }
+            }
+            Self::Key(KeyCommand::CreateRsa { size, rules, no_backup, parent, .. }) => {
+                CreateKey { deletion: rules, no_backup, parent, rsa_size: Some(size), ..plain }
             }
             Self::Import(ImportCommand::Begin { rules, no_backup, .. }) => {
                 CreateKey { origin: KeyOrigin::Imported, deletion: rules, no_backup, ..plain }
@@ -156,7 +192,9 @@ impl KeyCommand {
             Self::CreateWithSuite { suite, action } => Some(((*suite).into(), action)),
             Self::CreateWithRules { purpose: KeyPurpose::Sign, suite, action, .. } => Some(((*suite).into(), action)),
             Self::CreateWithRules { purpose, action, .. } => Some(((*purpose).into(), action)),
+            Self::CreateRsa { action, .. } => Some((KeySuite::Rsa.into(), action)),
             Self::SetMinVersion(_) | Self::Reopen(_) | Self::RotatePostQuantum(_) => None,
+            Self::RotateRsa { .. } | Self::CancelGeneration(_) | Self::ShowGeneration(_) => None,
             Self::ShowControls | Self::ShowExposed | Self::Attest { .. } => None,
         }
     }
@@ -169,6 +207,10 @@ impl KeyKind {
     pub fn create_command(self, action: Action) -> Command {
         match self {
             Self::ED25519 => action.into(),
+            Self::Sign(KeySuite::Rsa) => {
+                let rules = DeletionRules::default();
+                KeyCommand::CreateRsa { size: RsaSize::default(), rules, no_backup: false, parent: None, action }.into()
+            }
             Self::Sign(suite) => KeyCommand::CreateWithSuite { suite, action }.into(),
             Self::Encrypt | Self::Derive | Self::Agree => KeyCommand::Create { purpose: self.purpose(), action }.into(),
         }
@@ -181,10 +223,20 @@ impl Area for KeyCommand {
         use Path::{Ordered, Read};
         const KEY_ADMIN: Access = Access::Roles(&[Role::KeyAdmin]);
         match self {
-            Self::Create { .. } | Self::CreateWithSuite { .. } | Self::CreateWithRules { .. } => {
-                row("create key", Ordered, About::KeyName, Neutral, KEY_ADMIN)
+            Self::Create { .. }
+            | Self::CreateWithSuite { .. }
+            | Self::CreateWithRules { .. }
+            | Self::CreateRsa { .. } => row("create key", Ordered, About::KeyName, Neutral, KEY_ADMIN),
+            Self::RotatePostQuantum(_) | Self::RotateRsa { .. } => {
+                row(ROTATE, Ordered, About::KeyId, Withdraws, KEY_ADMIN)
             }
-            Self::RotatePostQuantum(_) => row(ROTATE, Ordered, About::KeyId, Withdraws, KEY_ADMIN),
+            Self::CancelGeneration(_) => {
+                row("cancel key generation", Ordered, About::KeyId, Neutral, KEY_ADMIN).decided_as("revoke key")
+            }
+            Self::ShowGeneration(_) => {
+                row("show key generation", Read, About::KeyId, Neutral, Access::Roles(&Role::ALL))
+                    .decided_as("show key")
+            }
             Self::SetMinVersion(_) => {
                 row("set minimum version", Ordered, About::KeyId, Withdraws, KEY_ADMIN).decided_as("set key policy")
             }
@@ -207,11 +259,26 @@ impl Area for KeyCommand {
         match self {
             Self::RotatePostQuantum(action @ Action::RotateKey { .. }) => return action.check(),
             Self::RotatePostQuantum(_) => return invalid("a post-quantum rotation must contain a key rotation"),
+            Self::RotateRsa { action: action @ Action::RotateKey { .. }, .. } => return action.check(),
+            Self::RotateRsa { .. } => return invalid("the rotation of an RSA key must contain a key rotation"),
+            Self::CreateRsa { rules, no_backup, parent, action, .. } => {
+                let Action::CreateKey { policy, ceremony, .. } = action else {
+                    return invalid("the creation of an RSA key must contain a key creation");
+                };
+                if ceremony.is_some() && (*rules != DeletionRules::default() || *no_backup || parent.is_some()) {
+                    return invalid(CEREMONY_LIMITS);
+                }
+                check_wait(rules.min_wait_ms)?;
+                policy.check_for(KeySuite::Rsa.into())?;
+                return action.check();
+            }
             Self::CreateWithRules { purpose, post_quantum: true, .. } => check_post_quantum(*purpose)?,
             _ => {}
         }
         let Some((kind, action)) = self.wrapped() else { return Ok(()) };
-        kind.suite().check_generated()?;
+        if kind.suite() == KeySuite::Rsa {
+            return Err(Refusal::new(ErrorCode::Unsupported, NO_RSA));
+        }
         match action {
             Action::CreateKey { ceremony: Some(_), policy, .. }
                 if matches!(self, Self::CreateWithSuite { .. }) && kind != KeyKind::ED25519 =>
@@ -220,9 +287,7 @@ impl Area for KeyCommand {
                 let checked = policy.check_for(kind).and_then(|()| action.check());
                 checked.map_err(|refusal| Refusal { code: ErrorCode::InvalidArgument, ..refusal })
             }
-            Action::CreateKey { ceremony: Some(_), .. } => {
-                invalid("only signing keys are created in a ceremony, and without deletion rules")
-            }
+            Action::CreateKey { ceremony: Some(_), .. } => invalid(CEREMONY_LIMITS),
             Action::CreateKey { policy, .. } if let Self::CreateWithRules { suite, rules, .. } = self => {
                 if kind.suite() != *suite {
                     return invalid("only a signing key has a suite");
@@ -246,16 +311,21 @@ impl Area for KeyCommand {
             Self::CreateWithRules { purpose, suite, rules, no_backup, parent, post_quantum, action } => {
                 let kind =
                     if purpose.protects_data() { format!("purpose {purpose}") } else { format!("suite {suite}") };
-                let mut rules = describe_rules(Some(rules.locked), Some(rules.min_wait_ms));
-                rules.extend(no_backup.then(|| "excluded from backups".to_owned()));
-                rules.extend(parent.map(|parent| format!("with the access of key {parent}")));
+                let mut rules = describe_options(*rules, *no_backup, *parent);
                 rules.extend(post_quantum.then(|| "post-quantum".to_owned()));
                 action.describe().after(rules.join(", ")).after(kind)
             }
-            Self::RotatePostQuantum(action) => action.describe().after("post-quantum"),
-            Self::SetMinVersion(version) | Self::Reopen(version) | Self::Attest { version, .. } => {
-                Description::new(format!("version {version}"))
+            Self::CreateRsa { size, rules, no_backup, parent, action } => {
+                let rules = describe_options(*rules, *no_backup, *parent).join(", ");
+                action.describe().after(rules).after(format_args!("suite rsa, {size} bits"))
             }
+            Self::RotatePostQuantum(action) => action.describe().after("post-quantum"),
+            Self::RotateRsa { size, action } => action.describe().after(format_args!("{size} bits")),
+            Self::SetMinVersion(version)
+            | Self::Reopen(version)
+            | Self::Attest { version, .. }
+            | Self::CancelGeneration(version)
+            | Self::ShowGeneration(version) => Description::new(format!("version {version}")),
             Self::ShowControls | Self::ShowExposed => Description::default(),
         }
     }
@@ -263,8 +333,18 @@ impl Area for KeyCommand {
     fn event(&self) -> Option<Kind> {
         match self {
             Self::SetMinVersion(_) | Self::Reopen(_) => Some(Kind::KeyChanged),
+            Self::CancelGeneration(_) => Some(Kind::KeyFailed),
+            Self::CreateRsa { .. } | Self::RotateRsa { .. } | Self::ShowGeneration(_) => None,
             Self::Create { .. } | Self::CreateWithSuite { .. } | Self::CreateWithRules { .. } => None,
             Self::RotatePostQuantum(_) | Self::ShowControls | Self::ShowExposed | Self::Attest { .. } => None,
         }
     }
+}
+
+/// The options of a new key, as an approver reads them.
+fn describe_options(rules: DeletionRules, no_backup: bool, parent: Option<KeyId>) -> Vec<String> {
+    let mut options = describe_rules(Some(rules.locked), Some(rules.min_wait_ms));
+    options.extend(no_backup.then(|| "excluded from backups".to_owned()));
+    options.extend(parent.map(|parent| format!("with the access of key {parent}")));
+    options
 }

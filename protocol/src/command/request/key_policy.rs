@@ -111,11 +111,6 @@ impl KeyPolicy {
     #[doc(hidden)] // shared with the command line
     pub fn check_for(&self, kind: KeyKind) -> Result<(), Refusal> {
         kind.suite().check_signs(self.content.name())?;
-        if self.rotate_every_ms.is_some() && !kind.suite().is_generated() {
-            let message =
-                "an RSA key cannot rotate by itself, because each new version is imported: give --rotate-every never";
-            return Err(Refusal::new(ErrorCode::InvalidArgument, message));
-        }
         let purpose = kind.purpose();
         let what = if purpose.protects_data() && self.content != ContentRule::Raw {
             "payload rule"

@@ -43,8 +43,16 @@ impl Modulus {
     /// # Errors
     /// As [`Modulus::bits_of`].
     pub(crate) fn new(bytes: &[u8]) -> Result<Self, RsaError> {
-        let number = BoxedUint::from_be_slice(bytes, Self::bits_of(bytes)?).map_err(|_| RsaError::ModulusSize)?;
-        let odd = number.into_odd().into_option().ok_or(RsaError::EvenModulus)?;
+        Self::bits_of(bytes)?;
+        Self::of_any_size(bytes)
+    }
+
+    /// Decodes a candidate of a key generation, which may be small in a simulation.
+    ///
+    /// # Errors
+    /// [`RsaError::EvenModulus`].
+    pub(crate) fn of_any_size(bytes: &[u8]) -> Result<Self, RsaError> {
+        let odd = BoxedUint::from_be_slice_vartime(bytes).into_odd().into_option().ok_or(RsaError::EvenModulus)?;
         Ok(Self { bytes: bytes.to_vec(), params: BoxedMontyParams::new_vartime(odd) })
     }
 

@@ -15,7 +15,7 @@ impl CertificateCore {
     /// Where the version's private key came from.
     #[must_use]
     pub fn origin(&self) -> KeyOrigin {
-        self.key.origin_of(self.version)
+        if self.rsa_generation_threshold().is_some() { KeyOrigin::Generated } else { self.key.origin_of(self.version) }
     }
 
     /// Whether the version has a PRF key beside its shares, so that its data resists a quantum computer.

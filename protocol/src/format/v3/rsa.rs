@@ -1,15 +1,28 @@
 //! RSA sharings and dealings in the released records, which hold lists of 32-byte words (`docs/spec/rsa.md`).
 
-use crate::base::wire::{Reader, Wire, joined};
+use crate::base::id::Threshold;
+use crate::base::wire::{Reader, Wire, WireError, Writer, joined};
 use crate::crypto::pop::Pop;
 use crate::crypto::rsa::{Modulus, RsaError};
 use crate::format::v1::certificate::CertificateCore;
+use crate::format::v5::certificate::Extensions;
 use crate::format::words::Word;
 use crate::model::public_shares::{RsaDealing, RsaSharing};
 use crate::model::suite::{KeySuite, VerifyingKey};
 
-crate::wire_struct!(RsaSharing { modulus, share_bits, commitments });
 crate::wire_struct!(RsaDealing { offset, commitments });
+
+impl Wire for RsaSharing {
+    fn put(&self, w: &mut Writer) {
+        let Self { modulus, share_bits, commitments, generated_at } = self;
+        w.raw(&joined!(modulus, share_bits, commitments, Extensions { generated_at: *generated_at }));
+    }
+    fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
+        let (modulus, (share_bits, commitments)) = Wire::take(r)?;
+        let Extensions { generated_at } = Wire::take(r)?;
+        Ok(Self { modulus, share_bits, commitments, generated_at })
+    }
+}
 
 /// What a READY vote for an RSA share has in place of a proof of possession.
 pub(crate) const NO_POSSESSION: Pop = Pop { commitment: [0; 32], response: [0; 32] };
@@ -52,6 +65,14 @@ impl RsaSharing {
 }
 
 impl CertificateCore {
+    /// For an RSA version that the cluster generated, the threshold at that time. It outlasts every resharing: that number
+    /// of the generating nodes together could have computed the key.
+    #[must_use]
+    pub fn rsa_generation_threshold(&self) -> Option<Threshold> {
+        let words = (self.key.suite() == KeySuite::Rsa).then_some(&self.verifying_shares)?;
+        from_words::<RsaSharing>(words).ok()?.generated_at
+    }
+
     /// Decodes the sharing of an RSA version, and checks that it matches the other fields.
     ///
     /// # Errors

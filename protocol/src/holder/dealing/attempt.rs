@@ -6,17 +6,19 @@ use std::mem;
 use rand_core::CryptoRngCore;
 
 use super::message::{Body, GENERATE_CALL, SUBSHARE_CALL, send};
+use super::rsa::{RsaProgress, RsaRun};
 use super::{Effect, Event, Host, Message, ShareId, reconcile};
 use crate::base::id::NodeId;
 use crate::base::step::Step;
 use crate::base::table::{StoreFault, Tables as _, read};
 use crate::format::schema::{private, replicated};
 use crate::format::v1::genesis::Member;
+use crate::model::suite::KeySuite;
 use crate::sharing::generate::{
     self, Ceremony, FaultKind, FaultReport, Generate, OwnVotes, Phase, ShareSecret, Vote, VoteRefused,
 };
 use crate::sharing::redistribute::{self, Redistribute};
-use crate::state::keys::post_quantum;
+use crate::state::keys::{post_quantum, rsa_jobs};
 use crate::state::records::OperationRecord;
 
 /// How often the log and the phase timeout are checked without a notification, in milliseconds.
@@ -50,6 +52,19 @@ pub enum Input {
     Staged(ShareSecret),
 }
 
+/// Where a host should handle an input, by how long that may take.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Workload {
+    /// At once.
+    Light,
+    /// Milliseconds: one at a time, so that signing does not queue behind many.
+    Heavy,
+    /// The arithmetic of an RSA resharing: on a worker thread.
+    Worker,
+    /// The search for an RSA key: on a thread that yields to all other work.
+    Background,
+}
+
 /// This node's part in one attempt. Dropping it wipes its secrets.
 #[derive(Debug)]
 pub struct Attempt {
@@ -66,6 +81,7 @@ pub struct Attempt {
 enum State {
     New,
     Generating(Box<Generate>),
+    GeneratingRsa(Box<RsaRun>),
     Resharing(Box<Redistribute>),
     /// The node restarted after staging its share. Only the READY vote is left to repeat.
     Resumed(OwnVotes),
@@ -108,10 +124,44 @@ impl Attempt {
         }
     }
 
+    /// Where to handle an input.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn workload(&self, input: &Input) -> Workload {
+        match (&self.state, input) {
+            (State::GeneratingRsa(run), Input::Tick) if run.can_advance() => Workload::Background,
+            (State::GeneratingRsa(_), Input::Tick | Input::Log | Input::Message(_)) => Workload::Light,
+            _ if self.ceremony.key.suite() == KeySuite::Rsa => Workload::Worker,
+            _ if self.is_expensive(input) => Workload::Heavy,
+            _ => Workload::Light,
+        }
+    }
+
+    /// How many inputs from one peer may wait while the attempt computes; `None` if they are all quick to handle.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn inbox_quota(&self) -> Option<usize> {
+        // A generating peer repeats two rounds, and may send the next one right after that.
+        let quota = if self.ceremony.base.is_some() { 1 } else { 4 };
+        (self.ceremony.key.suite() == KeySuite::Rsa).then_some(quota)
+    }
+
+    /// How far an RSA generation has come at `now_ms`, on the clock of [`Attempt::handle`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn rsa_progress(&self, now_ms: u64) -> Option<RsaProgress> {
+        let State::GeneratingRsa(run) = &self.state else { return None };
+        Some(run.progress(now_ms.saturating_sub(self.started_ms?)))
+    }
+
     /// The phase of a running key generation and the peers that it waits for. The log does not show these.
     #[must_use]
     pub fn progress(&self) -> Option<(Phase, BTreeSet<NodeId>)> {
-        if let State::Generating(machine) = &self.state { Some(machine.waiting_for()) } else { None }
+        match &self.state {
+            State::Generating(machine) => Some(machine.waiting_for()),
+            State::GeneratingRsa(run) => run.late_peers().map(|late| (Phase::Round2, late)),
+            _ => None,
+        }
     }
 
     /// Handles an input. For every input but a peer's message, it first checks in the host's replicated state that the
@@ -130,6 +180,13 @@ impl Attempt {
             return Ok(match body {
                 Body::Generate(message) => self.generate(generate::Input::Message { from, message }, host, now_ms, rng),
                 Body::Subshare(message) => self.reshare(redistribute::Input::Message { from, message }, host, rng),
+                Body::Rsa(message) => {
+                    if let State::GeneratingRsa(run) = &mut self.state {
+                        run.receive(from, message);
+                        self.poll_ms = if run.can_advance() { now_ms } else { self.poll_ms };
+                    }
+                    Step::default()
+                }
             });
         }
         let record: Option<OperationRecord> = read(&host.state(), &replicated::operation(&self.ceremony.operation))?;
@@ -141,8 +198,16 @@ impl Attempt {
             let erase = is_late && reconcile::is_abandoned(&host.state(), host.me(), self.share())?;
             return Ok(Step::default().effects(erase.then_some(Effect::Erase(self.share()))));
         };
-        Ok(match (input, &self.state) {
+        Ok(match (input, &mut self.state) {
             (_, State::New) => self.start(record, host, rng)?,
+            (Input::Staged(share), State::GeneratingRsa(run)) => run.on_staged(&share, host, rng),
+            (Input::Tick, State::GeneratingRsa(run)) => {
+                self.started_ms.get_or_insert(now_ms);
+                let step = run.poll(&record, host);
+                self.poll_ms = if run.can_advance() { now_ms } else { now_ms.saturating_add(POLL_MS) };
+                step
+            }
+            (_, State::GeneratingRsa(_)) => Step::default(),
             (Input::Staged(share), State::Resharing(_)) => self.reshare(redistribute::Input::Staged(share), host, rng),
             (Input::Staged(share), _) => self.generate(generate::Input::Staged(share), host, now_ms, rng),
             (Input::Tick, _) if self.resend_ms < self.poll_ms => {
@@ -188,6 +253,19 @@ impl Attempt {
                 Err(refused) => Step::default().effect(id.failed("take part in share redistribution", refused)),
             };
             return Ok(step.effects(lost));
+        }
+        if let Some(job) = rsa_jobs::job(&host.state(), &ceremony.operation)? {
+            let started = match own.may_begin() {
+                Ok(()) => RsaRun::start(ceremony, job.size, me, rng)
+                    .map(|(run, step)| (run, step.effect(report(Event::Started("RSA key generation"))))),
+                Err(VoteRefused::Begun) => Some(RsaRun::resume(&record, host, rng)),
+                Err(refused) => return Ok(Step::default().effect(id.failed("generate an RSA key", refused))),
+            };
+            let Some((run, step)) = started else {
+                return Ok(Step::default().effect(id.failed("generate an RSA key", generate::StartRefused::Ceremony)));
+            };
+            self.state = State::GeneratingRsa(Box::new(run));
+            return Ok(step);
         }
         let is_post_quantum = post_quantum::is_required(&host.state(), &ceremony.key)?;
         let start = generate::Start { ceremony, me, keys, own };
@@ -241,7 +319,7 @@ impl Attempt {
                     }
                 }
             }
-            State::New | State::Idle | State::Over => Step::default(),
+            State::New | State::GeneratingRsa(_) | State::Idle | State::Over => Step::default(),
         }
     }
 

@@ -5,17 +5,23 @@ use std::mem::discriminant;
 use zeroize::Zeroizing;
 
 use super::Effect;
+use super::rsa::RsaMessage;
 use crate::base::id::{Digest, NodeId};
 use crate::base::limits;
 use crate::base::wire::{FORMAT_VERSION, Wire, Writer};
 use crate::sharing::generate::SignedMessage;
 use crate::sharing::generate::message::SecretBytes;
 use crate::sharing::redistribute::SubshareMessage;
+use crate::sharing::rsa_generation;
 
 /// Tag of [`crate::peer::WorkCall::Generate`].
 pub(super) const GENERATE_CALL: u8 = 7;
 /// Tag of [`crate::peer::WorkCall::Subshare`].
 pub(super) const SUBSHARE_CALL: u8 = 20;
+/// Tag of [`crate::peer::PeerCall::RsaGeneration`].
+pub(crate) const RSA_CALL: u8 = 58;
+/// The largest first message of an RSA generation: the commitments of one party among seven.
+const FIRST_RSA_MESSAGE_BYTES: usize = 26 * 32;
 /// Early messages kept for each peer and protocol.
 pub(super) const EARLY_PER_PEER: usize = 64;
 
@@ -30,6 +36,7 @@ pub struct Message {
 pub(super) enum Body {
     Generate(SignedMessage),
     Subshare(SubshareMessage),
+    Rsa(RsaMessage),
 }
 
 impl Message {
@@ -45,6 +52,14 @@ impl Message {
         (message.from == from).then_some(Self { from, body: Body::Subshare(message) })
     }
 
+    /// Wraps a message of an RSA generation that came over the channel of `from`; `None` if it is too large.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn rsa(from: NodeId, message: RsaMessage) -> Option<Self> {
+        (message.payload.expose().len() <= rsa_generation::MESSAGE_BYTES)
+            .then_some(Self { from, body: Body::Rsa(message) })
+    }
+
     /// The peer that sent the message.
     #[must_use]
     pub const fn sender(&self) -> NodeId {
@@ -57,6 +72,7 @@ impl Message {
         match &self.body {
             Body::Generate(message) => message.ceremony,
             Body::Subshare(message) => message.ceremony,
+            Body::Rsa(message) => message.attempt,
         }
     }
 }
@@ -77,13 +93,19 @@ pub struct EarlyMessages(Vec<(u64, Message)>);
 impl EarlyMessages {
     /// Keeps a message. A peer that exceeds its quota displaces only its own oldest message.
     pub fn push(&mut self, message: Message, now_ms: u64) {
+        // No peer gets beyond the first round of an RSA generation without this node, and later messages are large.
+        if let Body::Rsa(RsaMessage { round, payload, .. }) = &message.body
+            && (*round > 0 || payload.expose().len() > FIRST_RSA_MESSAGE_BYTES)
+        {
+            return;
+        }
         let source = |message: &Message| (message.from, discriminant(&message.body));
         let mut own = self.0.iter().enumerate().filter(|(_, (_, kept))| source(kept) == source(&message));
         if let Some((oldest, _)) = own.next().filter(|_| own.count() + 1 >= EARLY_PER_PEER) {
             self.0.remove(oldest);
         }
         let lifetime_ms = match message.body {
-            Body::Generate(_) => limits::GENERATE_ATTEMPT_MS,
+            Body::Generate(_) | Body::Rsa(_) => limits::GENERATE_ATTEMPT_MS,
             Body::Subshare(_) => limits::REDISTRIBUTE_ATTEMPT_MS,
         };
         self.0.push((now_ms.saturating_add(lifetime_ms), message));

@@ -4,16 +4,18 @@
 //! the node owes between attempts. Both read the node through [`Host`] and return [`Effect`]s, so the real node and the
 //! simulator run the same code and supply only time, storage and transport.
 
-mod attempt;
+pub(crate) mod attempt;
 pub(crate) mod import;
 mod message;
 pub mod reconcile;
+pub(crate) mod rsa;
 #[cfg(test)]
 crate::crypto::group::testing::for_each_group!(tests);
 #[cfg(false)] // for rustfmt, which does not expand macros
 mod tests;
 
 pub use self::attempt::{Attempt, Input};
+pub(crate) use self::message::RSA_CALL;
 pub use self::message::{EarlyMessages, Message};
 use crate::base::error::Refusal;
 use crate::base::id::{Epoch, KeyId, KeyVersion, NodeId};

@@ -19,7 +19,7 @@ use std::str::FromStr;
 use x509_cert::der::Any;
 use x509_cert::spki::{AlgorithmIdentifierOwned, ObjectIdentifier as Oid};
 
-pub use self::rsa::RsaScheme;
+pub use self::rsa::{RsaScheme, RsaSize};
 use self::spec::{Algorithm, SuiteSpec};
 pub use self::taproot::TaprootTweak;
 pub use self::verifying_key::VerifyingKey;
@@ -40,7 +40,7 @@ pub enum KeySuite {
     Bip340,
     /// Ed25519, and ML-DSA-65 signatures of a threshold of holders: see [`quorum`].
     Ed25519MlDsa65,
-    /// RSA of 2048 to 4096 bits, with any [`RsaScheme`]. Such a key is imported, never generated.
+    /// RSA of 2048 to 4096 bits, with any [`RsaScheme`].
     Rsa,
 }
 
@@ -50,7 +50,7 @@ macro_rules! suites {
         crate::wire_enum!(KeySuite { $($tag => $suite),+ });
 
         impl KeySuite {
-            /// Every suite, including those whose keys can only be imported.
+            /// Every suite.
             pub const KNOWN: &[Self] = &[$(Self::$suite),+];
 
             /// The suite's row in the table of suites. Not part of the public API.
@@ -99,25 +99,24 @@ macro_rules! in_group {
 }
 pub(crate) use in_group;
 
-/// Why the cluster generates no RSA keys.
-pub const NO_RSA: &str = "RSA keys cannot be generated without a dealer, who would hold the whole private key: import one with \
-    `symbolon key import NAME FILE`, or use ecdsa-p256";
+/// Why a command of an earlier release creates no RSA key.
+pub const NO_RSA: &str = "generating an RSA key takes a client of release 0.5.0 or later, and state version 5";
 
 impl KeySuite {
-    /// Every suite whose keys the cluster can generate.
+    /// Every suite but RSA. [`KeySuite::KNOWN`] has all.
     pub const ALL: [Self; 5] =
         [Self::Ed25519, Self::EcdsaP256, Self::EcdsaSecp256k1, Self::Bip340, Self::Ed25519MlDsa65];
 
-    /// Whether the cluster can generate keys of this suite. Every version of any other key is imported.
+    /// Whether a cluster at the newest state version can generate keys of this suite. That is true of every suite.
     #[must_use]
     pub fn is_generated(self) -> bool {
-        Self::ALL.contains(&self)
+        Self::KNOWN.contains(&self)
     }
 
-    /// Refuses a suite whose keys can only be imported.
+    /// Refuses a suite that [is not generated](Self::is_generated).
     ///
     /// # Errors
-    /// `unsupported`, naming the command that imports a key.
+    /// `unsupported`.
     pub fn check_generated(self) -> Result<(), Refusal> {
         if self.is_generated() { Ok(()) } else { Err(Refusal::new(ErrorCode::Unsupported, NO_RSA)) }
     }

@@ -1,6 +1,7 @@
 //! RSA with the exponent 65537. A public key is its modulus, and a signature is as long; both are big-endian.
 
 mod scheme;
+mod size;
 
 use sha2::{Digest as _, Sha256};
 use x509_cert::der::asn1::UintRef;
@@ -8,6 +9,7 @@ use x509_cert::der::{Decode as _, Encode as _};
 use x509_cert::spki::ObjectIdentifier as Oid;
 
 pub use self::scheme::RsaScheme;
+pub use self::size::RsaSize;
 use super::spec::{Algorithm, GroupId, Multiparty, Protocol, SshNames, SuiteSpec, Verifier, X509Names};
 use super::{KeySuite, VerifyingKey};
 use crate::crypto::rsa::{EXPONENT, Modulus};

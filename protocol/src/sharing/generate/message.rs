@@ -240,7 +240,8 @@ pub enum FaultKind {
     SplitView,
     /// A node sent nothing before the deadline.
     Unresponsive,
-    /// The result failed its checks, because of a bug or the reporter's own disk. Names at most the reporter.
+    /// The result failed its checks: because of a bug, the reporter's own disk, or a lie in an RSA generation. Names at
+    /// most the reporter.
     WrongResult,
     /// The reporter restarted during the attempt. Names nobody.
     Restarted,

@@ -111,9 +111,12 @@ pub fn view(
 impl Handler for KeyCommand {
     fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
         match *self {
-            Self::Create { .. } | Self::CreateWithSuite { .. } | Self::CreateWithRules { .. } => {
-                generation::create(tables, cx)
-            }
+            Self::Create { .. }
+            | Self::CreateWithSuite { .. }
+            | Self::CreateWithRules { .. }
+            | Self::CreateRsa { .. } => generation::create(tables, cx),
+            Self::RotateRsa { ref action, .. } => action.execute(tables, cx),
+            Self::CancelGeneration(version) => generation::cancel(tables, cx, version),
             Self::RotatePostQuantum(ref rotate) => {
                 post_quantum::require(tables, &key_of(tables, cx.body().key)?.id)?;
                 rotate.execute(tables, cx)
@@ -124,15 +127,16 @@ impl Handler for KeyCommand {
             Self::ShowControls | Self::Attest { .. } => {
                 data_key(tables, cx.body().key).and_then(|_| cx.refuse_as_read())
             }
-            Self::ShowExposed => cx.refuse_as_read(),
+            Self::ShowExposed | Self::ShowGeneration(_) => cx.refuse_as_read(),
         }
     }
 
     fn read(&self, tables: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
         match self {
             Self::ShowExposed => Ok(encode(&post_quantum::exposed_versions(tables, &key_of(tables, cx.body.key)?.id)?)),
-            // The node adds when it last used each version, or its own attestation.
-            Self::ShowControls | Self::Attest { .. } => cx.not_from_tables(),
+            // The node adds when it last used each version, its own attestation, or its progress.
+            Self::ShowControls | Self::Attest { .. } | Self::ShowGeneration(_) => cx.not_from_tables(),
+            Self::CreateRsa { .. } | Self::RotateRsa { .. } | Self::CancelGeneration(_) => cx.not_from_tables(),
             Self::Create { .. }
             | Self::CreateWithSuite { .. }
             | Self::CreateWithRules { .. }
@@ -156,7 +160,8 @@ impl Handler for KeyCommand {
             }
             // A later key is not in the backup, and the outcome of a reopening states the new state of its version.
             Self::Create { .. } | Self::CreateWithSuite { .. } | Self::CreateWithRules { .. } | Self::Reopen(_) => {}
-            Self::ShowControls | Self::ShowExposed | Self::Attest { .. } => {}
+            Self::CreateRsa { .. } | Self::RotateRsa { .. } | Self::CancelGeneration(_) => {}
+            Self::ShowControls | Self::ShowExposed | Self::Attest { .. } | Self::ShowGeneration(_) => {}
         }
     }
 }

@@ -5,7 +5,7 @@
 #[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 pub(crate) mod tests;
 
-use super::generation;
+use super::{generation, rsa_jobs};
 use crate::base::error::ErrorCode;
 use crate::base::id::{ClusterId, Digest, KeyId, KeyVersion};
 use crate::base::identity::PublicKey;
@@ -17,7 +17,7 @@ use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::CertificateCore;
 use crate::format::v1::key::Purpose;
 use crate::model::change::Change;
-use crate::model::lifecycle::KeyState;
+use crate::model::origin::KeyOrigin;
 use crate::model::roster::RosterPlan;
 use crate::model::settings::Setting;
 use crate::model::suite::VerifyingKey;
@@ -27,7 +27,7 @@ use crate::state::backup::updates::Updater;
 use crate::state::cluster::settings;
 use crate::state::handler::{Executed, Execution, Handler, Query};
 use crate::state::records::{self, ClusterRecord, KeyRecord, OperationRecord};
-use crate::state::shares::{redistributions, turns, upkeep};
+use crate::state::shares::turns;
 use crate::state::{Stop, key_of, operation_id, refuse, split_stop};
 
 /// The attribute of a request to sign the [`proof_message`].
@@ -85,7 +85,15 @@ pub(crate) fn begun_by(
 /// The attempt of an import that waits for its shares.
 pub(crate) fn pending(tables: &impl Tables, key: &KeyId, version: KeyVersion) -> Result<Option<Ceremony>, StoreFault> {
     let operation: Option<OperationRecord> = read(tables, &schema::operation(&operation_id(key, version)))?;
-    Ok(operation.map(|operation| operation.ceremony).filter(Ceremony::is_import))
+    let Some(OperationRecord { ceremony, .. }) = operation else { return Ok(None) };
+    Ok(is_import(tables, &ceremony)?.then_some(ceremony))
+}
+
+/// Whether a running attempt is an import, in which a client deals the shares.
+pub(crate) fn is_import(tables: &impl Tables, ceremony: &Ceremony) -> Result<bool, StoreFault> {
+    Ok(ceremony.base.is_none()
+        && ceremony.key.origin_of(ceremony.version) == KeyOrigin::Imported
+        && rsa_jobs::job(tables, &ceremony.operation)?.is_none())
 }
 
 pub(crate) fn check_enabled(tables: &impl Tables) -> Result<(), Stop> {
@@ -98,7 +106,7 @@ pub(crate) fn check_enabled(tables: &impl Tables) -> Result<(), Stop> {
 
 /// Refuses a vote in an import for any key but the one that was authorised.
 pub(crate) fn check_vote(tables: &impl Tables, ceremony: &Ceremony, core: &CertificateCore) -> Result<(), Stop> {
-    if ceremony.is_import() {
+    if is_import(tables, ceremony)? {
         let record: Option<ImportRecord> = read(tables, &schema::import(&core.key, core.version))?;
         if record.is_none_or(|record| core.verifying_key() != Some(record.public_key)) {
             return refuse(ErrorCode::WrongState, "the shares belong to another key than the one that is imported");
@@ -141,6 +149,11 @@ fn rotate(
         let message = format!("key `{}` has suite {}, whose new versions are generated", key.name, key.id.suite());
         return refuse(ErrorCode::InvalidArgument, message);
     }
+    // Policies and attestations take a key whose first version was generated for one that was never whole.
+    if key.id.origin() == KeyOrigin::Generated {
+        let message = format!("key `{}` was generated, so it takes no imported version: import a new key", key.name);
+        return refuse(ErrorCode::InvalidArgument, message);
+    }
     // Otherwise a revoked or destroyed private key would sign again. A restore
     // keeps only the revocation of a destroyed version.
     let versions = records::versions(tables, &key.id)?;
@@ -152,7 +165,7 @@ fn rotate(
     }
     supersede(tables, cx, &key)?;
     check_room(tables)?;
-    let change = generation::add_version(tables, cx, plan, expires_ms)?;
+    let change = generation::add_imported_version(tables, cx, plan, expires_ms)?;
     tables.put(schema::import(&key.id, key_of(tables, Some(key.id))?.latest), record);
     Ok(change)
 }
@@ -183,11 +196,7 @@ fn cancel(
     if pending(tables, key, number)?.is_none() {
         return refuse(ErrorCode::WrongState, "no import of this key is waiting for its shares");
     }
-    let mut version = upkeep::version(tables, key, number)?;
-    redistributions::withdraw(tables, cluster, key, &mut version)?;
-    version.state = KeyState::Failed;
-    tables.put(schema::version(key, number), &version);
-    Ok(Change::KeyStates { key: *key, versions: vec![(number, version.state)] })
+    generation::call_off(tables, cluster, key, number)
 }
 
 impl Handler for ImportCommand {

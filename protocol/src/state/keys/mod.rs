@@ -11,6 +11,7 @@ pub(crate) mod import;
 pub(crate) mod parents;
 pub(crate) mod post_quantum;
 pub(crate) mod rotations;
+pub(crate) mod rsa_jobs;
 pub(crate) mod schedules;
 pub(crate) mod serials;
 pub(crate) mod staging;
@@ -269,6 +270,7 @@ pub(crate) fn set_policy(
     key.lowered = (policy.max_staleness_ms < longest).then_some((longest, index));
     let before = std::mem::replace(&mut key.policy, policy);
     key.policy.check_for(key.id.kind())?;
+    generation::check_rotation_interval(cluster, &key)?;
     classes::check_key(tables, &key)?;
     if key.policy.max_age_ms != before.max_age_ms {
         limit_age(tables, cluster, &key)?;

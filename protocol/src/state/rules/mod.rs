@@ -24,6 +24,7 @@ use crate::command::request::{
     Action, AsCommand as _, Command, LargeRequests, RequestBody, SignedRequest, VersionSelector,
 };
 use crate::format::STATE_VERSION;
+use crate::format::v1::certificate::CertificateCore;
 
 /// The rules of the newest version that this release supports.
 pub(crate) const NEWEST: &Rules = &v5::RULES;
@@ -95,8 +96,7 @@ pub(crate) struct Rules {
     pub(crate) has_signing_options: bool,
     /// Whether a key version can have a PRF key.
     pub(crate) has_post_quantum: bool,
-    /// Whether a key can be imported, and then signs a proof of the import for its importer. RSA keys exist only by
-    /// import.
+    /// Whether a key can be imported, and then signs a proof of the import for its importer.
     pub(crate) has_import: bool,
     /// Whether a client is barred from leaving its tenant while one of its rights reaches beyond that tenant.
     pub(crate) guards_tenant_exit: bool,
@@ -136,6 +136,8 @@ pub(crate) struct Rules {
     /// Whether a secret's labels may be as large as Vault's, and a request that changes them as large as one that
     /// stores a secret.
     pub(crate) has_large_labels: bool,
+    /// Whether RSA versions are generated, also by a rotation, and a certificate says so.
+    pub(crate) generates_rsa: bool,
 }
 
 /// The maximum numbers of records that `apply` allows. [`crate::limits`] describes each quota and has its newest value.
@@ -189,11 +191,22 @@ pub fn is_known_at(version: u32, request: &SignedRequest) -> bool {
         .is_ok_and(|rules| rules.decode::<RequestBody<Command>>(&request.body.0).is_ok())
 }
 
+/// Whether a release whose newest state version is `version` knows the extensions of a certificate core.
+#[must_use]
+pub fn knows_extensions_at(version: u32, core: &CertificateCore) -> bool {
+    Rules::of(version.clamp(1, STATE_VERSION)).is_ok_and(|rules| rules.knows_extensions_of(core))
+}
+
 impl Rules {
     /// The rules of a version. A node that lacks them must stop.
     pub(crate) fn of(version: u32) -> Result<&'static Self, StoreFault> {
         let rules = ALL.iter().copied().find(|rules| rules.version == version);
         rules.ok_or_else(|| StoreFault(format!("state version {version} is not supported: install a newer release")))
+    }
+
+    /// Whether releases that stop at this version can read a certificate core. To them a later extension is malformed.
+    pub(crate) fn knows_extensions_of(&self, core: &CertificateCore) -> bool {
+        self.generates_rsa || core.rsa_generation_threshold().is_none()
     }
 
     /// The rules of the version in the tables.

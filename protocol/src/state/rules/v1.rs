@@ -62,6 +62,7 @@ pub(super) const RULES: Rules = Rules {
     keeps_recoverable_secrets: false,
     has_nested_mounts: false,
     has_large_labels: false,
+    generates_rsa: false,
 };
 
 static POLICIES: Dialect = Dialect::new(include_str!("v1.cedarschema"), include_str!("v1.cedar"));

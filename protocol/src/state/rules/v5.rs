@@ -14,6 +14,7 @@ pub(super) const RULES: Rules = Rules {
     keeps_recoverable_secrets: true,
     has_nested_mounts: true,
     has_large_labels: true,
+    generates_rsa: true,
     ..v4::RULES
 };
 
@@ -24,8 +25,10 @@ const TAGS: Tags = &[
     ("ClientCommand", &[5..=9]),
     ("Collection", &[5..=7]),
     ("Delegation", &[12..=14]),
+    ("KeyCommand", &[10..=13]),
     ("Record", &[5..=8]),
     ("RecordId", &[5..=8]),
+    ("RsaSize", &[1..=3]),
     ("SecretCommand", &[16..=16]),
     ("ServiceCommand", &[15..=15]),
     ("Setting", &[6..=6]),

@@ -13,7 +13,7 @@ use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Epoch, NodeId, OperationId};
 use crate::base::identity::PublicKey;
 use crate::base::limits;
-use crate::base::table::{Tables, Transaction, read};
+use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::{CertificateCore, Ready};
 use crate::format::v1::genesis::Member;
@@ -21,15 +21,21 @@ use crate::format::v1::outcome::Outcome;
 use crate::model::lifecycle::{Event, KeyState, Verdict, decide};
 use crate::model::roster::RosterPlan;
 use crate::sharing::generate::{Ceremony, FaultKind, FaultReport, Vote};
-use crate::state::keys::{self, import, post_quantum, rotations, schedules, staging};
+use crate::state::keys::{self, import, post_quantum, rotations, rsa_jobs, schedules, staging};
 use crate::state::records::{
     AttemptRecord, ClusterRecord, KeyRecord, OperationRecord, ReadyRecord, ShareSet, StoredCertificate, Trigger,
     VersionRecord,
 };
+use crate::state::rules::Rules;
 use crate::state::{Stop, operation_id, refuse, shares};
 
 /// The first attempt to generate a key's latest version.
-pub(crate) fn first_attempt(cluster: &ClusterRecord, key: &KeyRecord, plan: &RosterPlan) -> OperationRecord {
+pub(crate) fn first_attempt(
+    tables: &impl Tables,
+    cluster: &ClusterRecord,
+    key: &KeyRecord,
+    plan: &RosterPlan,
+) -> Result<OperationRecord, StoreFault> {
     let ceremony = Ceremony {
         cluster: cluster.cluster,
         operation: operation_id(&key.id, key.latest),
@@ -44,17 +50,17 @@ pub(crate) fn first_attempt(cluster: &ClusterRecord, key: &KeyRecord, plan: &Ros
         epoch: Epoch::FIRST,
         base: None,
     };
-    let timeout_ms = if ceremony.is_import() { limits::IMPORT_MS } else { limits::GENERATE_ATTEMPT_MS };
-    OperationRecord {
+    let deadline_ms = turns::deadline_ms(tables, cluster, &ceremony)?;
+    Ok(OperationRecord {
         trigger: Trigger::Generate,
         ceremony,
         spares: plan.spares.clone(),
         attempt: 1,
         begun_ms: cluster.time_ms,
-        deadline_ms: cluster.time_ms.saturating_add(timeout_ms),
+        deadline_ms,
         ready: BTreeMap::new(),
         moved: None,
-    }
+    })
 }
 
 /// Verifies and records a holder's READY vote or fault report.
@@ -68,6 +74,14 @@ pub(crate) fn vote(tables: &mut Transaction<'_>, cluster: &ClusterRecord, vote: 
         Vote::Ready { node, .. } => identities(tables, &[*node])?,
         Vote::Fault { .. } => identities(tables, &running.ceremony.roster)?,
     };
+    // Releases that stop at this state version find such a core malformed, once they know the voter as a holder.
+    if let Vote::Ready { node, core, .. } = &vote
+        && keys.contains_key(node)
+        && running.ceremony.holders.contains(node)
+        && !Rules::of(cluster.state_version)?.knows_extensions_of(core)
+    {
+        return refuse(ErrorCode::WrongState, format!("the vote of node {node} needs a later state version"));
+    }
     vote.verify(&running.ceremony, |node| keys.get(&node).copied())?;
     match vote {
         Vote::Ready { node, core, ready } if running.moved.is_some() => {
@@ -111,6 +125,7 @@ fn take_ready(
 ) -> Result<Outcome, Stop> {
     post_quantum::check_generated(tables, &core)?;
     import::check_vote(tables, &running.ceremony, &core)?;
+    rsa_jobs::check_vote(tables, &running.ceremony, &core)?;
     running.ready.insert(node, ReadyRecord { core: core.clone(), ready });
     let n = running.ceremony.roster.len();
     if votes_for(&running, &core) == n {
@@ -241,8 +256,11 @@ pub(crate) fn expire(
     }
     // Silent nodes can be identified only if at least one node has voted, and if they depend on no importer.
     let silent = running.ceremony.roster.iter().filter(|node| !running.ready.contains_key(node));
-    let culprits =
-        if running.ready.is_empty() || running.ceremony.is_import() { Vec::new() } else { silent.copied().collect() };
+    let culprits = if running.ready.is_empty() || import::is_import(tables, &running.ceremony)? {
+        Vec::new()
+    } else {
+        silent.copied().collect()
+    };
     end_attempt(tables, cluster, running, None, FaultReport::new(FaultKind::Unresponsive, culprits))
 }
 
@@ -258,7 +276,7 @@ fn end_attempt(
     let ended = running.ceremony.clone();
     let mut version = version_of(tables, &ended)?;
     version.remember(attempt_record(cluster, &running, Some(report.kind), reporter, report.culprits.clone()));
-    let replaced = !ended.is_import() && replace(&mut running, &report.culprits);
+    let replaced = !import::is_import(tables, &ended)? && replace(&mut running, &report.culprits);
     let next = ended.epoch.next().filter(|_| replaced && running.attempt < limits::GENERATE_ATTEMPTS);
     match next {
         Some(epoch) => {
@@ -267,7 +285,7 @@ fn end_attempt(
             running.ceremony.holders.clone_from(&running.ceremony.roster);
             running.attempt += 1;
             running.begun_ms = cluster.time_ms;
-            running.deadline_ms = cluster.time_ms.saturating_add(limits::GENERATE_ATTEMPT_MS);
+            running.deadline_ms = turns::deadline_ms(tables, cluster, &ended)?;
             running.ready.clear();
             version.roster.clone_from(&running.ceremony.roster);
             tables.put(schema::operation(&ended.operation), &running);

@@ -153,13 +153,14 @@ pub(crate) fn begin(
         epoch,
         base: Some(Base { core: base.digest(), dealers }),
     };
+    let deadline_ms = turns::deadline_ms(tables, cluster, &ceremony)?;
     let record = OperationRecord {
         trigger: target.trigger,
         ceremony,
         spares: target.awaited,
         attempt: 1,
         begun_ms: cluster.time_ms,
-        deadline_ms: turns::deadline_ms(cluster, &key.id),
+        deadline_ms,
         ready: BTreeMap::new(),
         moved: Some(Moved { base, dealings: Dealings::default() }),
     };
@@ -315,7 +316,7 @@ pub(crate) fn end_attempt(
             running.ceremony.epoch = epoch;
             running.attempt += 1;
             running.begun_ms = cluster.time_ms;
-            running.deadline_ms = turns::deadline_ms(cluster, &ended.key);
+            running.deadline_ms = turns::deadline_ms(tables, cluster, &ended)?;
             running.ready.clear();
             if let Some(moved) = &mut running.moved {
                 moved.dealings = moved.dealings.for_next_attempt(&ended);

@@ -2,16 +2,18 @@
 //! others wait in order of their start time. An attempt's timeout starts only when it leaves the queue, so waiting
 //! never makes it expire. Redistributions of RSA keys have a lower limit, and wait behind all others.
 //!
-//! Generations are never queued, because a new key is unusable until its generation ends. Imports wait for a client,
-//! so they take no room from other operations.
+//! Generations on a curve are never queued, because a new key is unusable until its generation ends. Those of RSA keys
+//! have [a queue of their own](rsa_jobs). Imports wait for a client, so they take no room from other operations.
 
 use std::collections::BTreeSet;
 
-use crate::base::id::{KeyId, OperationId};
+use crate::base::id::OperationId;
 use crate::base::limits;
 use crate::base::table::{Pair, StoreFault, Tables, Transaction, read};
 use crate::format::schema::replicated as schema;
 use crate::model::suite::KeySuite;
+use crate::sharing::generate::Ceremony;
+use crate::state::keys::{import, rsa_jobs};
 use crate::state::records::{ClusterRecord, OperationRecord, Trigger};
 
 /// Rank of a generation.
@@ -27,20 +29,31 @@ const IMPORTING: u64 = u64::MAX;
 /// An operation id that sorts after every other of the same rank.
 const LAST: OperationId = OperationId::from_bytes([0xff; 32]);
 
-/// When an attempt to redistribute a key times out, if it starts now.
-pub(super) fn deadline_ms(cluster: &ClusterRecord, key: &KeyId) -> u64 {
-    let is_rsa = key.suite() == KeySuite::Rsa;
-    let timeout_ms = if is_rsa { limits::RSA_REDISTRIBUTE_ATTEMPT_MS } else { limits::REDISTRIBUTE_ATTEMPT_MS };
-    cluster.time_ms.saturating_add(timeout_ms)
+/// When an attempt times out, if it starts now.
+pub(super) fn deadline_ms(
+    tables: &impl Tables,
+    cluster: &ClusterRecord,
+    attempt: &Ceremony,
+) -> Result<u64, StoreFault> {
+    let timeout_ms = match (&attempt.base, rsa_jobs::job(tables, &attempt.operation)?) {
+        (Some(_), _) if attempt.key.suite() == KeySuite::Rsa => limits::RSA_REDISTRIBUTE_ATTEMPT_MS,
+        (Some(_), _) => limits::REDISTRIBUTE_ATTEMPT_MS,
+        (None, Some(job)) => job.timeout_ms(),
+        (None, None) if import::is_import(tables, attempt)? => limits::IMPORT_MS,
+        (None, None) => limits::GENERATE_ATTEMPT_MS,
+    };
+    Ok(cluster.time_ms.saturating_add(timeout_ms))
 }
 
 fn is_rsa(operation: &OperationRecord) -> bool {
     operation.ceremony.key.suite() == KeySuite::Rsa
 }
 
-fn rank(operation: &OperationRecord) -> u64 {
-    match &operation.moved {
-        None if operation.ceremony.is_import() => IMPORTING,
+/// The operation's row in the index. An RSA generation that waits has none.
+fn turn(tables: &impl Tables, operation: &OperationRecord) -> Result<Option<Vec<u8>>, StoreFault> {
+    let rank = match &operation.moved {
+        None if import::is_import(tables, &operation.ceremony)? => IMPORTING,
+        None if operation.waits() => return Ok(None),
         None => GENERATING,
         Some(_) if operation.waits() && is_rsa(operation) => {
             let queue = if operation.trigger == Trigger::Schedule { 2 * RSA_QUEUE } else { RSA_QUEUE };
@@ -48,13 +61,27 @@ fn rank(operation: &OperationRecord) -> u64 {
         }
         Some(_) if operation.waits() => operation.begun_ms.max(REDISTRIBUTING + 1),
         Some(_) => REDISTRIBUTING,
-    }
+    };
+    Ok(Some(schema::turn(rank, &operation.ceremony.operation)))
 }
 
-fn put(tables: &mut Transaction<'_>, operation: &OperationRecord) {
-    let id = &operation.ceremony.operation;
-    tables.put(schema::operation(id), operation);
-    tables.put(schema::turn(rank(operation), id), &true);
+fn put(tables: &mut Transaction<'_>, operation: &OperationRecord) -> Result<(), StoreFault> {
+    tables.put(schema::operation(&operation.ceremony.operation), operation);
+    turn(tables, operation)?.into_iter().for_each(|turn| tables.put(turn, &true));
+    Ok(())
+}
+
+fn remove_turn(tables: &mut Transaction<'_>, operation: &OperationRecord) -> Result<(), StoreFault> {
+    turn(tables, operation)?.into_iter().for_each(|turn| tables.remove(turn));
+    Ok(())
+}
+
+/// Starts an operation that has waited.
+fn start(tables: &mut Transaction<'_>, cluster: &ClusterRecord, mut next: OperationRecord) -> Result<(), StoreFault> {
+    remove_turn(tables, &next)?;
+    next.begun_ms = cluster.time_ms;
+    next.deadline_ms = deadline_ms(tables, cluster, &next.ceremony)?;
+    put(tables, &next)
 }
 
 /// Whether a redistribution may start.
@@ -74,16 +101,20 @@ fn redistributions_after(tables: &impl Tables, rank: u64, limit: usize) -> Resul
     Ok(turns)
 }
 
-/// Stores a new operation. A redistribution is queued if the maximum number is already running.
+/// Stores a new operation. A redistribution is queued if the maximum number is already running, and an RSA generation
+/// if another one is.
 pub(crate) fn begin(tables: &mut Transaction<'_>, mut operation: OperationRecord) -> Result<(), StoreFault> {
-    if operation.moved.is_some() && !has_room(tables, &operation)? {
+    let waits = match operation.moved {
+        Some(_) => !has_room(tables, &operation)?,
+        None => rsa_jobs::job(tables, &operation.ceremony.operation)?.is_some() && rsa_jobs::queue(tables)?.len() > 1,
+    };
+    if waits {
         operation.deadline_ms = OperationRecord::NEVER;
     }
-    put(tables, &operation);
-    Ok(())
+    put(tables, &operation)
 }
 
-/// Removes a finished operation, and starts the first queued redistribution if there is room.
+/// Removes a finished operation, and starts those that waited for its room.
 pub(crate) fn end(
     tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
@@ -91,29 +122,36 @@ pub(crate) fn end(
 ) -> Result<(), StoreFault> {
     let id = &operation.ceremony.operation;
     tables.remove(schema::operation(id));
-    tables.remove(schema::turn(rank(operation), id));
-    for (turn, _) in redistributions_after(tables, REDISTRIBUTING, 1)? {
-        let Some(mut next) = operation_at(tables, &turn)? else { continue };
-        if !has_room(tables, &next)? {
-            break;
+    remove_turn(tables, operation)?;
+    if rsa_jobs::job(tables, id)?.is_some() {
+        tables.remove(schema::rsa_job(id));
+        let first = rsa_jobs::queue(tables)?.first().map(|job| read(tables, &schema::operation(&job.operation)));
+        if let Some(next) = first.transpose()?.flatten().filter(OperationRecord::waits) {
+            start(tables, cluster, next)?;
         }
-        tables.remove(turn);
-        next.begun_ms = cluster.time_ms;
-        next.deadline_ms = deadline_ms(cluster, &next.ceremony.key);
-        put(tables, &next);
+    }
+    for (turn, _) in redistributions_after(tables, REDISTRIBUTING, 1)? {
+        let Some(next) = operation_at(tables, &turn)? else { continue };
+        if has_room(tables, &next)? {
+            start(tables, cluster, next)?;
+        }
     }
     Ok(())
 }
 
 /// Adjusts an operation after state time was set back to `now_ms`: an attempt that began later now begins at `now_ms`.
-pub(crate) fn rewind(tables: &mut Transaction<'_>, mut operation: OperationRecord, now_ms: u64) {
+pub(crate) fn rewind(
+    tables: &mut Transaction<'_>,
+    mut operation: OperationRecord,
+    now_ms: u64,
+) -> Result<(), StoreFault> {
     let early_ms = operation.begun_ms.saturating_sub(now_ms);
-    tables.remove(schema::turn(rank(&operation), &operation.ceremony.operation));
+    remove_turn(tables, &operation)?;
     operation.begun_ms -= early_ms;
     if !operation.waits() {
         operation.deadline_ms = operation.deadline_ms.saturating_sub(early_ms);
     }
-    put(tables, &operation);
+    put(tables, &operation)
 }
 
 /// How many automatic refreshes may begin, given the running and queued redistributions of non-RSA keys.

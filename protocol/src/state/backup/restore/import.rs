@@ -17,6 +17,7 @@ use crate::format::v1::key::Purpose;
 use crate::format::v2::backup::Origin;
 use crate::model::change::Change;
 use crate::model::lifecycle::KeyState;
+use crate::model::suite::KeySuite;
 use crate::state::access::policies;
 use crate::state::audit::log_key::LOG_KEY;
 use crate::state::audit::revocations::Revocation;
@@ -27,7 +28,7 @@ use crate::state::backup::tenancy::Tenancy;
 use crate::state::handler::Execution;
 use crate::state::keys::controls::Controls;
 use crate::state::keys::deletion::DeletionStatus;
-use crate::state::keys::{classes, post_quantum};
+use crate::state::keys::{classes, generation, post_quantum};
 use crate::state::records::{self, ClusterRecord, KeyRecord, Schedules, ShareSet, StoredCertificate, VersionRecord};
 use crate::state::rules::Rules;
 use crate::state::shares::upkeep;
@@ -138,6 +139,7 @@ fn import_snapshot(tables: &mut Transaction<'_>, cx: &Execution<'_>, snapshot: S
         let KeyRecord { id, name, purpose, policy, tags, .. } = &key.record;
         policy.check()?;
         policy.check_for(id.kind())?;
+        generation::check_rotation_interval(cluster, &key.record)?;
         if *purpose == Purpose::Checkpoint
             || name.as_str() == LOG_KEY
             || tags.len() > limits::TAGS
@@ -161,11 +163,13 @@ fn check_votes(
     ready: &BTreeMap<NodeId, Ready>,
 ) -> Result<(), Stop> {
     let roster = &record.terms.roster;
+    let rules = Rules::of(cluster.state_version)?;
     let fits = (core.cluster, core.membership) == (cluster.cluster, cluster.membership)
         && record.loaded.is_some_and(|loaded| loaded.epoch == core.epoch)
         && (&core.roster, &core.holders) == (roster, roster)
         && core.has_all_words()
-        && (core.key.suite().is_generated() || Rules::of(cluster.state_version)?.has_import)
+        && (core.key.suite() != KeySuite::Rsa || rules.has_import)
+        && rules.knows_extensions_of(core)
         && Threshold::new(core.threshold.get(), roster.len()).is_some();
     if !fits {
         return refuse(ErrorCode::WrongState, "the shares belong to another attempt of the restore: repeat it");

@@ -64,7 +64,7 @@ pub(super) fn tables(tables: &mut Transaction<'_>, shift: Shift, cluster: &Clust
         }
     }
     for operation in all::<OperationRecord>(tables, schema::OPERATIONS)? {
-        turns::rewind(tables, operation, now);
+        turns::rewind(tables, operation, now)?;
     }
     // It is no longer known whether a proposal or a client was created first, so proposals from after the new time
     // expire.

@@ -1,0 +1,3 @@
+//! Formats that state version 5 adds.
+
+pub(crate) mod certificate;

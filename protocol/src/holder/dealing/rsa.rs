@@ -1,0 +1,311 @@
+//! Drives one node through an attempt to generate an RSA key: collects each round's messages, repeats its own, and
+//! reports who is silent (`docs/spec/rsa-generation.md`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+
+use rand_core::CryptoRngCore;
+use zeroize::Zeroizing;
+
+use super::message::{RSA_CALL, send};
+use super::{Effect, Event, Host, ShareId};
+use crate::base::id::{Digest, NodeId};
+use crate::base::step::Step;
+use crate::base::wire::encode;
+use crate::format::v1::certificate::CertificateCore;
+use crate::model::suite::RsaSize;
+use crate::sharing::generate::message::SecretBytes;
+use crate::sharing::generate::{Ceremony, FaultKind, FaultReport, Participation, ShareSecret, Vote, sign_ready};
+use crate::sharing::rsa;
+use crate::sharing::rsa_generation::party::{Next, Outgoing, Party};
+use crate::sharing::rsa_generation::{Fault, Terms};
+use crate::state::records::OperationRecord;
+
+// Waiting is counted in polls, of which there are about three a second. A node that is stalled itself does not poll,
+// and so does not blame others for that time.
+
+/// A party that is missing, and has sent nothing for this many polls, is reported.
+const SILENT_POLLS: u32 = 200;
+/// The parties that are missing after this many polls of one round are reported, whatever else they send.
+const STALLED_POLLS: u32 = 2_000;
+/// Messages are repeated after this many polls of one round, and then twice and four times as many.
+const FIRST_REPEAT_POLLS: u32 = 3;
+/// From then on they are repeated at this interval, which also shows that the node is alive.
+const REPEAT_POLLS: u32 = 8 * FIRST_REPEAT_POLLS;
+
+/// One node's message of one round.
+#[derive(Debug)]
+pub struct RsaMessage {
+    /// The digest of the attempt.
+    pub attempt: Digest,
+    /// The round, from 0.
+    pub round: u32,
+    /// What the round asks for.
+    pub payload: SecretBytes,
+}
+crate::wire_struct!(RsaMessage { attempt, round, payload });
+
+/// How far an attempt has come, by the word of one of its nodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RsaProgress {
+    /// The candidates that were tried.
+    pub candidates: u64,
+    /// Whether one of them has passed the first test, so that only seconds are left.
+    pub is_found: bool,
+    /// How long the attempt has run, in milliseconds.
+    pub elapsed_ms: u64,
+}
+crate::wire_struct!(RsaProgress { candidates, is_found, elapsed_ms });
+
+enum State {
+    Computing(Box<Party>),
+    Staging(Box<CertificateCore>),
+    /// The node has voted READY, and repeats that until the log has all votes.
+    Voted(Box<Vote>),
+    /// The node has reported a fault, and has no secret left.
+    Ended(Box<Vote>),
+    /// Between two of the other states.
+    Advancing,
+}
+
+/// This node's part in one attempt. Dropping it wipes its secrets.
+pub(super) struct RsaRun {
+    ceremony: Ceremony,
+    /// The roster, ascending: a node's index is its number as a party.
+    parties: Vec<NodeId>,
+    me: NodeId,
+    state: State,
+    round: u32,
+    /// This node's messages of the last two rounds. No peer can be further behind.
+    sent: BTreeMap<u32, Outgoing>,
+    /// The peers' messages of this round and the next. No peer can be further ahead.
+    received: BTreeMap<(u32, NodeId), SecretBytes>,
+    /// The polls since the round began.
+    polls: u32,
+    /// For each peer, the polls since its last message.
+    silence: BTreeMap<NodeId, u32>,
+    candidates: u64,
+}
+
+impl_fmt!(Debug for RsaRun, |this| "RSA generation in round {}", this.round);
+
+impl RsaRun {
+    fn new(ceremony: Ceremony, me: NodeId) -> Self {
+        let parties = Vec::from_iter(BTreeSet::from_iter(ceremony.roster.iter().copied()));
+        let silence = parties.iter().filter(|node| **node != me).map(|node| (*node, 0)).collect();
+        Self {
+            ceremony,
+            parties,
+            me,
+            state: State::Advancing,
+            round: 0,
+            sent: BTreeMap::new(),
+            received: BTreeMap::new(),
+            polls: 0,
+            silence,
+            candidates: 0,
+        }
+    }
+
+    /// Begins an attempt. Its first message is sent once [`Participation::Begun`] is durable. `None` if the attempt's
+    /// roster is not 2t-1 nodes that include this one.
+    pub(super) fn start(
+        ceremony: Ceremony,
+        size: RsaSize,
+        me: NodeId,
+        rng: &mut impl CryptoRngCore,
+    ) -> Option<(Self, Step<Effect>)> {
+        let mut run = Self::new(ceremony, me);
+        let threshold = run.ceremony.threshold;
+        let index = run.parties.iter().position(|node| *node == me)?;
+        let terms = Terms::new(&run.ceremony.digest(), size.bits(), threshold, index)
+            .filter(|_| run.parties.len() == RsaSize::generators(threshold))?;
+        let (party, outgoing) = Party::start(terms, rng);
+        run.state = State::Computing(party);
+        run.sent.insert(0, outgoing);
+        let step = run.record(Participation::Begun).effects(run.messages_from(0));
+        Some((run, step))
+    }
+
+    /// Continues an attempt that this node began before it restarted. The seeds are lost, so it can only vote for a
+    /// share that it has stored, whose core it learns from another vote.
+    pub(super) fn resume(
+        record: &OperationRecord,
+        host: &impl Host,
+        rng: &mut impl CryptoRngCore,
+    ) -> (Self, Step<Effect>) {
+        let mut run = Self::new(record.ceremony.clone(), host.me());
+        let stored = record.ready.values().find_map(|vote| Some((&vote.core, host.share(&vote.core).ok()?)));
+        let step = match stored {
+            Some((core, share)) => run.vote(core, &share, host, rng).effect(run.event(Event::Resumed)),
+            None => run.end(FaultReport::new(FaultKind::Restarted, []), host).effect(run.event(Event::Restarted)),
+        };
+        (run, step)
+    }
+
+    /// Keeps a peer's first message for this round or the next.
+    pub(super) fn receive(&mut self, from: NodeId, message: RsaMessage) {
+        let Some(silence) = self.silence.get_mut(&from) else { return };
+        *silence = 0;
+        if matches!(self.state, State::Computing(_)) && (self.round..=self.round + 1).contains(&message.round) {
+            self.received.entry((message.round, from)).or_insert(message.payload);
+        }
+    }
+
+    /// The peers whose message of this round has not arrived.
+    fn missing(&self) -> impl Iterator<Item = NodeId> {
+        self.silence.keys().copied().filter(|peer| !self.received.contains_key(&(self.round, *peer)))
+    }
+
+    /// Whether all messages of the round have arrived, so that the next [`RsaRun::poll`] computes.
+    pub(super) fn can_advance(&self) -> bool {
+        matches!(self.state, State::Computing(_)) && self.missing().next().is_none()
+    }
+
+    /// The peers that hold the search up for more than a moment; `None` once it is over.
+    pub(super) fn late_peers(&self) -> Option<BTreeSet<NodeId>> {
+        let is_late = self.polls >= REPEAT_POLLS;
+        matches!(self.state, State::Computing(_)).then(|| self.missing().filter(|_| is_late).collect())
+    }
+
+    pub(super) fn progress(&self, elapsed_ms: u64) -> RsaProgress {
+        let is_found = match &self.state {
+            State::Computing(party) => party.candidates().is_none(),
+            State::Staging(_) | State::Voted(_) => true,
+            State::Ended(_) | State::Advancing => false,
+        };
+        RsaProgress { candidates: self.candidates, is_found, elapsed_ms }
+    }
+
+    /// Computes the next round if it can. Otherwise it waits, repeats or reports.
+    pub(super) fn poll(&mut self, record: &OperationRecord, host: &impl Host) -> Step<Effect> {
+        if self.can_advance() {
+            return self.advance(host);
+        }
+        self.polls = self.polls.saturating_add(1);
+        self.silence.values_mut().for_each(|polls| *polls = polls.saturating_add(1));
+        let culprits = self.unresponsive(record);
+        if !culprits.is_empty() {
+            return self.end(FaultReport::new(FaultKind::Unresponsive, culprits), host);
+        }
+        let is_early_repeat = [1, 2, 4].map(|times| times * FIRST_REPEAT_POLLS).contains(&self.polls);
+        if !is_early_repeat && !self.polls.is_multiple_of(REPEAT_POLLS) {
+            return Step::default();
+        }
+        let vote = match &self.state {
+            State::Voted(vote) | State::Ended(vote) => Some(Effect::Vote(Vote::clone(vote))),
+            State::Computing(_) | State::Staging(_) | State::Advancing => None,
+        };
+        Step::default().effects(self.messages_from(0)).effects(vote)
+    }
+
+    /// The peers that this node has waited for too long: for a message, or for a vote that follows its own.
+    fn unresponsive(&self, record: &OperationRecord) -> Vec<NodeId> {
+        let awaited: Vec<NodeId> = match self.state {
+            State::Computing(_) => self.missing().collect(),
+            State::Voted(_) if record.ready.contains_key(&self.me) => {
+                self.silence.keys().copied().filter(|peer| !record.ready.contains_key(peer)).collect()
+            }
+            State::Voted(_) | State::Staging(_) | State::Ended(_) | State::Advancing => Vec::new(),
+        };
+        let is_silent = |peer: &NodeId| self.silence.get(peer).is_some_and(|polls| *polls >= SILENT_POLLS);
+        awaited.into_iter().filter(|peer| self.polls >= STALLED_POLLS || is_silent(peer)).collect()
+    }
+
+    fn advance(&mut self, host: &impl Host) -> Step<Effect> {
+        let State::Computing(party) = mem::replace(&mut self.state, State::Advancing) else { return Step::default() };
+        let messages = self.parties.iter().enumerate().filter_map(|(index, node)| match *node == self.me {
+            true => Some(self.sent.get(&self.round)?.to(index)),
+            false => Some(self.received.get(&(self.round, *node))?.expose()),
+        });
+        let next = party.advance(&Vec::from_iter(messages));
+        self.received.retain(|(round, _), _| *round > self.round);
+        self.sent.retain(|round, _| *round == self.round);
+        self.round += 1;
+        self.polls = 0;
+        match next {
+            Ok(Next::Round(party, outgoing)) => {
+                self.candidates = party.candidates().unwrap_or(self.candidates);
+                self.state = State::Computing(party);
+                self.sent.insert(self.round, outgoing);
+                Step::default().effects(self.messages_from(self.round))
+            }
+            Ok(Next::Done(generated)) => match rsa::generated(&self.ceremony, &generated) {
+                Ok(core) => {
+                    self.state = State::Staging(Box::new(core.clone()));
+                    Step::default().effect(Effect::Stage { core, secret: generated.share })
+                }
+                Err(error) => self.abort(error.into(), host),
+            },
+            Err(fault) => self.abort(fault, host),
+        }
+    }
+
+    /// Votes for the share that was read back from storage.
+    pub(super) fn on_staged(
+        &mut self,
+        share: &ShareSecret,
+        host: &impl Host,
+        rng: &mut impl CryptoRngCore,
+    ) -> Step<Effect> {
+        let State::Staging(core) = &self.state else { return Step::default() };
+        self.vote(&core.clone(), share, host, rng)
+    }
+
+    fn vote(
+        &mut self,
+        core: &CertificateCore,
+        share: &ShareSecret,
+        host: &impl Host,
+        rng: &mut impl CryptoRngCore,
+    ) -> Step<Effect> {
+        let Some(vote) = sign_ready(self.me, core, share, host.identity(), rng) else {
+            return self.end(FaultReport::new(FaultKind::WrongResult, [self.me]), host);
+        };
+        self.state = State::Voted(Box::new(vote.clone()));
+        self.record(Participation::Ready(core.digest())).effect(Effect::Vote(vote))
+    }
+
+    fn abort(&mut self, fault: Fault, host: &impl Host) -> Step<Effect> {
+        let node = |party: u8| self.parties.get(usize::from(party)).copied();
+        let report = match fault {
+            Fault::Malformed(party) => FaultReport::new(FaultKind::BadMessage, node(party)),
+            Fault::WrongReveal(party) => FaultReport::new(FaultKind::BadShare, node(party)),
+            _ => FaultReport::new(FaultKind::WrongResult, []),
+        };
+        self.end(report, host).effect(self.event(Event::Failed("generate an RSA key", fault.to_string())))
+    }
+
+    /// Wipes all secrets and reports a fault.
+    fn end(&mut self, report: FaultReport, host: &impl Host) -> Step<Effect> {
+        let vote = Vote::fault(&self.ceremony, self.me, report, host.identity());
+        self.state = State::Ended(Box::new(vote.clone()));
+        self.sent.clear();
+        self.received.clear();
+        self.polls = 0;
+        Step::default().effect(Effect::Vote(vote))
+    }
+
+    /// The effects that send the stored messages of `first_round` and later to every peer.
+    fn messages_from(&self, first_round: u32) -> Vec<Effect> {
+        let attempt = self.ceremony.digest();
+        let mut effects = Vec::new();
+        for (&round, outgoing) in self.sent.range(first_round..) {
+            for (index, peer) in self.parties.iter().enumerate().filter(|(_, node)| **node != self.me) {
+                let payload = SecretBytes::new(Zeroizing::new(outgoing.to(index).to_vec()));
+                effects.push(send(*peer, RSA_CALL, &RsaMessage { attempt, round, payload }));
+            }
+        }
+        effects
+    }
+
+    fn record(&self, participation: Participation) -> Step<Effect> {
+        Step::default().write(self.ceremony.record_key(), Some(encode(&participation)))
+    }
+
+    const fn event(&self, event: Event) -> Effect {
+        let Ceremony { key, version, epoch, .. } = self.ceremony;
+        Effect::Report(ShareId { key, version, epoch }, event)
+    }
+}

@@ -1,0 +1,174 @@
+//! The queue of RSA key generations, of which one runs at a time (`docs/spec/rsa-generation.md`).
+//!
+//! A job is a share operation like any generation. This table adds its size and its place in the queue.
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests;
+
+use super::degraded::Placement;
+use crate::base::error::ErrorCode;
+use crate::base::id::{KeyId, KeyVersion, Name, NodeId, OperationId, Threshold};
+use crate::base::limits;
+use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
+use crate::base::wire::decode;
+use crate::format::schema::replicated as schema;
+use crate::format::v1::certificate::CertificateCore;
+use crate::holder::dealing::rsa::RsaProgress;
+use crate::model::suite::RsaSize;
+use crate::model::tenant::Tenant;
+use crate::sharing::generate::Ceremony;
+use crate::state::access::principals::{self, Rights};
+use crate::state::records::{ClientRecord, OperationRecord};
+use crate::state::{Stop, operation_id, refuse};
+
+/// Whose share of the queue a job uses. A client gets no more by opening sessions, nor a tenant by adding clients.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Account {
+    /// The cluster's own rotations.
+    Schedule,
+    Tenant(Tenant),
+    Client(Name),
+    LoginRole(Name),
+}
+crate::wire_enum!(Account { 1 => Schedule, 2 => Tenant(tenant), 3 => Client(name), 4 => LoginRole(name) });
+
+impl Account {
+    pub(crate) fn of(tables: &impl Tables, requester: &ClientRecord) -> Result<Self, StoreFault> {
+        if let Some(tenant) = Rights::of(tables, requester)?.tenant() {
+            return Ok(Self::Tenant(tenant));
+        }
+        let owner = principals::owner_of(tables, &requester.key)?;
+        Ok(match owner.as_ref().map(|owner| (owner.role(), owner.client_name())) {
+            Some((Some(role), _)) => Self::LoginRole(role.clone()),
+            Some((None, Some(client))) => Self::Client(client.clone()),
+            Some((None, None)) | None => Self::Client(requester.name.clone()),
+        })
+    }
+}
+
+/// A running or waiting generation.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Job {
+    pub(crate) operation: OperationId,
+    pub(crate) size: RsaSize,
+    account: Account,
+    /// Jobs start in the order of their turns. An account has one job in each turn.
+    turn: u64,
+    /// The order within a turn.
+    arrival: u64,
+}
+crate::wire_struct!(Job { operation, size, account, turn, arrival });
+
+impl Job {
+    /// A job at its place in the queue. It is not stored yet.
+    ///
+    /// # Errors
+    /// `too_large` if the account has its share of the queue.
+    pub(crate) fn new(
+        tables: &impl Tables,
+        operation: OperationId,
+        size: RsaSize,
+        account: Account,
+    ) -> Result<Self, Stop> {
+        let queue = queue(tables)?;
+        let own = Vec::from_iter(queue.iter().filter(|job| job.account == account));
+        if own.len() >= limits::RSA_JOBS_OF_ACCOUNT {
+            let message = format!(
+                "{} RSA keys of this client are being generated or waiting: try again later, or cancel one",
+                limits::RSA_JOBS_OF_ACCOUNT
+            );
+            return refuse(ErrorCode::TooLarge, message);
+        }
+        let turn = own.last().map(|last| last.turn + 1).or(queue.first().map(|running| running.turn)).unwrap_or(0);
+        let arrival = queue.iter().map(|job| job.arrival + 1).max().unwrap_or(0);
+        Ok(Self { operation, size, account, turn, arrival })
+    }
+
+    pub(crate) fn store(&self, tables: &mut Transaction<'_>) {
+        tables.put(schema::rsa_job(&self.operation), self);
+    }
+
+    /// The time that an attempt may take, in milliseconds.
+    pub(crate) const fn timeout_ms(&self) -> u64 {
+        let hours = match self.size {
+            RsaSize::Bits2048 => 2,
+            RsaSize::Bits3072 => 6,
+            RsaSize::Bits4096 => 24,
+        };
+        hours * 3_600_000
+    }
+}
+
+/// The job of an operation, if that generates an RSA key.
+pub(crate) fn job(tables: &impl Tables, operation: &OperationId) -> Result<Option<Job>, StoreFault> {
+    read(tables, &schema::rsa_job(operation))
+}
+
+/// All jobs in their order. The first one runs.
+pub(crate) fn queue(tables: &impl Tables) -> Result<Vec<Job>, StoreFault> {
+    let jobs = rows(tables, schema::RSA_JOBS).map(|row| Ok(decode(&row?.1)?));
+    let mut jobs = jobs.collect::<Result<Vec<Job>, StoreFault>>()?;
+    jobs.sort_by_key(|job| (job.turn, job.arrival));
+    Ok(jobs)
+}
+
+/// Keeps the first 2t-1 nodes of the roster as generators. The others get their shares by healing.
+pub(crate) fn choose_generators(mut placement: Placement) -> Result<Placement, Stop> {
+    let plan = &mut placement.plan;
+    RsaSize::check_shape(plan.threshold, plan.roster.len())?;
+    placement.awaited.extend(plan.roster.split_off(RsaSize::generators(plan.threshold)));
+    Ok(placement)
+}
+
+/// Refuses a vote for a key that has another size than was asked for, or misstates where it came from.
+pub(crate) fn check_vote(tables: &impl Tables, ceremony: &Ceremony, core: &CertificateCore) -> Result<(), Stop> {
+    let job = job(tables, &ceremony.operation)?;
+    let has_size = |job: &Job| core.verifying_key().and_then(|key| key.rsa_bits()) == Some(job.size.bits());
+    let is_as_asked = match &job {
+        Some(job) => has_size(job) && core.rsa_generation_threshold() == Some(ceremony.threshold),
+        None => core.rsa_generation_threshold().is_none(),
+    };
+    if is_as_asked {
+        return Ok(());
+    }
+    refuse(ErrorCode::WrongState, "the vote is for an RSA key of another size or origin than was asked for")
+}
+
+/// The generation of an RSA key version, while it waits or runs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RsaGeneration {
+    /// The size of the key.
+    pub size: RsaSize,
+    /// The threshold at which it is generated.
+    pub threshold: Threshold,
+    /// The nodes that generate it.
+    pub generators: Vec<NodeId>,
+    /// The sizes of the keys that are generated before it, the running one first. Empty once it runs itself.
+    pub ahead: Vec<RsaSize>,
+    /// The number of the attempt, from 1.
+    pub attempt: u32,
+    /// How far the attempt has come. Only a generator knows that.
+    pub progress: Option<RsaProgress>,
+}
+crate::wire_struct!(RsaGeneration { size, threshold, generators, ahead, attempt, progress });
+
+/// The generation of a version as the log shows it, without its progress.
+///
+/// # Errors
+/// [`StoreFault`] when the store cannot be read.
+pub fn generation(tables: &impl Tables, key: &KeyId, version: KeyVersion) -> Result<Option<RsaGeneration>, StoreFault> {
+    let operation = operation_id(key, version);
+    let record: Option<OperationRecord> = read(tables, &schema::operation(&operation))?;
+    let Some((job, record)) = job(tables, &operation)?.zip(record) else { return Ok(None) };
+    let ahead = queue(tables)?.into_iter().take_while(|other| *other != job).map(|other| other.size).collect();
+    Ok(Some(RsaGeneration {
+        size: job.size,
+        threshold: record.ceremony.threshold,
+        generators: record.ceremony.roster,
+        ahead,
+        attempt: record.attempt,
+        progress: None,
+    }))
+}

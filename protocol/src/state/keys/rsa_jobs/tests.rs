@@ -1,0 +1,1 @@
+//! The queue of RSA key generations.
