@@ -33,6 +33,11 @@ install_packages() {
   have kzonesign || wanted+=(knot-dnssecutils)
   have p11-kit || wanted+=(p11-kit)
   have osslsigncode || wanted+=(osslsigncode)
+  have sbsign || wanted+=(sbsigntool)
+  have gpg || wanted+=(gpg)
+  have gpg-agent || wanted+=(gpg-agent)
+  have gnupg-pkcs11-scd || wanted+=(gnupg-pkcs11-scd)
+  have rpmsign || wanted+=(rpm)
   have jarsigner || wanted+=(default-jdk-headless)
   ((${#engine[@]})) || wanted+=(libengine-pkcs11-openssl)
   # The tests start their own on loopback. Installing these must not open a port.
