@@ -140,14 +140,16 @@ fn commitment(session: &Digest, group: u16, party: u8, contribution: &[u8]) -> [
     *hash32("symbolon/replicated/commitment/v1", &[session.as_bytes(), &group.to_be_bytes(), &[party], contribution])
 }
 
-/// This party's random contribution to the seed of each of its groups.
-pub(crate) struct Contributions(BTreeMap<u16, Zeroizing<[u8; SEED_BYTES]>>);
+/// This party's random contribution to the seed of each of its groups. Each is boxed so that a move leaves no copy.
+pub(crate) struct Contributions(BTreeMap<u16, Box<Zeroizing<[u8; SEED_BYTES]>>>);
 
 impl Contributions {
     pub(crate) fn draw(layout: &Layout, rng: &mut impl CryptoRngCore) -> Self {
         let mut contributions = BTreeMap::new();
         for (group, _) in layout.groups_of(layout.me) {
-            rng.fill_bytes(contributions.entry(group).or_insert(Zeroizing::new([0; SEED_BYTES])).as_mut_slice());
+            let mut own = Box::new(Zeroizing::new([0; SEED_BYTES]));
+            rng.fill_bytes(own.as_mut_slice());
+            contributions.insert(group, own);
         }
         Self(contributions)
     }
@@ -203,7 +205,7 @@ impl Commitments {
         let mut seeds = revealed.into_iter().map(|(group, contributions)| {
             let group = group.to_be_bytes();
             let parts = [&[session.as_bytes().as_slice(), &group], contributions.as_slice()].concat();
-            Seed(hash32("symbolon/replicated/seed/v1", &parts))
+            Seed::hash("symbolon/replicated/seed/v1", &parts)
         });
         let pieces = layout.held().zip(&mut seeds).collect();
         let peers = (0..layout.parties).filter(|party| *party != layout.me);
@@ -219,10 +221,15 @@ pub(crate) struct Seeds {
     pub(crate) pairs: Vec<(u8, Seed)>,
 }
 
-/// The key of a pseudorandom function. It is wiped when dropped.
-pub(crate) struct Seed(pub(crate) Zeroizing<[u8; SEED_BYTES]>);
+/// The key of a pseudorandom function. It is wiped when dropped, and boxed so that a move leaves no copy.
+pub(crate) struct Seed(Box<Zeroizing<[u8; SEED_BYTES]>>);
 
 impl Seed {
+    /// The seed that is the hash of `parts` in the domain `tag`.
+    pub(crate) fn hash(tag: &str, parts: &[&[u8]]) -> Self {
+        Self(Box::new(hash32(tag, parts)))
+    }
+
     /// The pseudorandom bytes for a label and an index.
     pub(crate) fn expand(&self, label: u8, index: u64, length: usize) -> Zeroizing<Vec<u8>> {
         let mut bytes = Zeroizing::new(vec![0; length]);

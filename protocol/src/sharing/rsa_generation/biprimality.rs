@@ -5,7 +5,6 @@ use crypto_bigint::{BoxedUint, Odd, U4096};
 
 use super::candidates::{Candidates, Product};
 use super::{Fault, Label, Secret, Terms, byte_length, draw, sum};
-use crate::crypto::hash::hash32;
 use crate::crypto::rsa::{Element, Modulus, RsaError};
 use crate::sharing::replicated::{Seed, split};
 
@@ -52,7 +51,7 @@ impl Tested {
     /// The base of a trial. It is a hash, because a power's sign shows whether a chosen base is a square.
     fn base(&self, terms: &Terms, trial: u32) -> Result<Element, Fault> {
         let parts = [terms.session.as_bytes(), self.modulus.as_bytes(), &trial.to_be_bytes()];
-        let seed = Seed(hash32("symbolon/rsa-generation/base/v1", &parts));
+        let seed = Seed::hash("symbolon/rsa-generation/base/v1", &parts);
         let modulus = Odd::new(widen(self.modulus.as_bytes())).into_option().ok_or(RsaError::EvenModulus)?;
         // At least a quarter of the draws is below N and has the symbol 1.
         let mut draws = (0..1_024).map(|counter| draw(&seed, Label::Base, counter, terms.bits).to_be_bytes());

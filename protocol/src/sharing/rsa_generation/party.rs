@@ -13,7 +13,7 @@ use super::exponent::{self, Exponent};
 use super::{BATCH, Fault, Generated, Terms};
 use crate::base::id::Digest;
 use crate::crypto::hash::hash32;
-use crate::sharing::replicated::{Commitments, Contributions};
+use crate::sharing::replicated::{Commitments, Contributions, split};
 
 /// What the messages of a round are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -177,8 +177,11 @@ impl Party {
             return Err(Fault::Malformed(self.stage.terms().layout.me));
         }
         if let Some(confirmed) = self.unconfirmed.take() {
-            if messages.iter().any(|echo| *echo != self.transcript.as_bytes()) {
-                return Err(Fault::EchoDiffers);
+            let own = self.transcript.as_bytes();
+            for (party, message) in (0..).zip(messages) {
+                if split(party, message, 1, own.len())?.any(|echo| echo != own) {
+                    return Err(Fault::EchoDiffers);
+                }
             }
             return self.compute(&Vec::from_iter(confirmed.iter().map(Vec::as_slice)));
         }
