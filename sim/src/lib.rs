@@ -19,6 +19,7 @@ pub mod level_b;
 pub mod matrix;
 pub mod models;
 pub mod options;
+pub mod rsa_seeds;
 pub mod shrink;
 pub mod sweep;
 

@@ -21,6 +21,7 @@ mod restore;
 mod retired;
 mod rights;
 mod rsa_cheaters;
+mod rsa_generation;
 mod shares;
 mod slow_disks;
 mod spoilers;
@@ -231,6 +232,8 @@ scenarios! {
     EarlyPromotion("early-promotion") => staging::play(Some(Bug::EarlyPromotion)), fails with checks::STAGED_UNUSED;
     /// Planted bug: the backup service reports a state that it has not written.
     StaleFolder("stale-folder") => restore::play(Some(Bug::StaleFolder)), fails with checks::RESTORED_WHOLE;
+    /// An RSA key is generated while nodes crash, and no seed reaches a disk.
+    RsaGeneration("rsa-generation") => rsa_generation::play();
 }
 
 impl Scenario {

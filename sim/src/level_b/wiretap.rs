@@ -32,6 +32,13 @@ impl Wiretap {
         }
     }
 
+    /// Drops the messages that were recorded so far, to bound the memory of a run that sends much.
+    pub(crate) fn forget_messages(&self) {
+        if let Some(recording) = &mut *lock(&self.0) {
+            recording.messages.clear();
+        }
+    }
+
     pub(crate) fn written(&self, batch: &Batch) {
         let Some(recording) = &mut *lock(&self.0) else { return };
         for change in &batch.0 {

@@ -265,6 +265,11 @@ fn an_imported_rsa_key_survives_faults_a_cheater_and_the_loss_of_its_cluster() {
 }
 
 #[test]
+fn an_rsa_generation_survives_crashes_and_leaves_no_seed_at_full_size() {
+    play(Scenario::RsaGeneration.seed(0)).hash();
+}
+
+#[test]
 fn bugs_around_multiparty_sessions_are_found() {
     for scenario in [Scenario::EarlySessionSync, Scenario::StuckSessionEntropy, Scenario::ForgetsBans] {
         is_caught(scenario, 1);

@@ -1,5 +1,6 @@
-//! Both levels of the simulation.
+//! Both levels of the simulation, and that of RSA generation.
 
 mod level_a;
 mod level_b;
+mod rsa_generation;
 mod scale;
