@@ -65,8 +65,8 @@ impl RsaSharing {
 }
 
 impl CertificateCore {
-    /// For an RSA version that the cluster generated, the threshold at that time. It outlasts every resharing: that number
-    /// of the generating nodes together could have computed the key.
+    /// For an RSA version that the cluster generated, the threshold at that time. It outlasts every resharing: that
+    /// number of the generating nodes together could have computed the key.
     #[must_use]
     pub fn rsa_generation_threshold(&self) -> Option<Threshold> {
         let words = (self.key.suite() == KeySuite::Rsa).then_some(&self.verifying_shares)?;

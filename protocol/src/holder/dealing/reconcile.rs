@@ -17,7 +17,7 @@ use crate::command::membership::is_majority;
 use crate::format::schema::{private, replicated};
 use crate::format::v1::genesis::MemberRole;
 use crate::model::lifecycle::KeyState;
-use crate::model::origin::KeyOrigin;
+use crate::model::suite::KeySuite;
 use crate::sharing::generate::activated_vote;
 use crate::state::cluster::members;
 use crate::state::keys::earlier;
@@ -106,9 +106,12 @@ fn is_orphan(host: &impl Host, share: ShareId, now_ms: u64) -> Result<bool, Stor
     // A cancelled import's shares belong to a key that is still in use elsewhere, so they are erased at once. Only a
     // client's signed request ends an import without an attempt record, so no node can cause this by forking the
     // history.
-    let is_cancelled_import = share.key.origin_of(share.version) == KeyOrigin::Imported && record.attempts.is_empty();
-    if record.state == KeyState::Failed
-        && (is_cancelled_import || now_ms >= record.created_ms.saturating_add(FAILED_SHARE_MS))
+    let is_import = host.state().get(&replicated::import(&share.key, share.version))?.is_some();
+    let is_cancelled_import = is_import && record.attempts.is_empty();
+    // An RSA generation can fail days after its version was created.
+    let last_attempt = record.attempts.last().filter(|_| share.key.suite() == KeySuite::Rsa);
+    let failed_ms = last_attempt.map_or(record.created_ms, |attempt| attempt.ended_ms);
+    if record.state == KeyState::Failed && (is_cancelled_import || now_ms >= failed_ms.saturating_add(FAILED_SHARE_MS))
     {
         return Ok(true);
     }

@@ -52,6 +52,8 @@ pub(crate) fn commands() -> Vec<Command> {
         KeyCommand::Reopen(KeyVersion::FIRST).into(),
         KeyCommand::ShowControls.into(),
         KeyCommand::ShowExposed.into(),
+        KeyCommand::CancelGeneration(KeyVersion::FIRST).into(),
+        KeyCommand::ShowGeneration(KeyVersion::FIRST).into(),
         KeyCommand::Attest { version: KeyVersion::FIRST, challenge: "1".to_owned() }.into(),
         GrantCommand::Add { name: client.clone(), key: identity(120).public(), grant }.into(),
         GrantCommand::List { after: String::new() }.into(),

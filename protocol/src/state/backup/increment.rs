@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::additions::{Additions, KeyAdditions, RuleAdditions};
+use super::backups::{Inclusion, by_key};
 use super::journal::{self, Item};
 use super::restore::supplement::KeyExtras;
 use super::restore::{lost_names, steps};
@@ -21,15 +22,18 @@ use crate::base::table::{StoreFault, Tables, read, rows};
 use crate::base::wire::{decode, encode};
 use crate::command::request::{Planned, RestoreStep, ServiceCommand};
 use crate::format::schema::replicated as schema;
+use crate::format::v1::certificate::CertificateCore;
 use crate::model::delegation::Record;
+use crate::model::lifecycle::KeyState;
 use crate::model::secret::SecretPath;
 use crate::model::settings::Setting;
+use crate::model::suite::KeySuite;
 use crate::state::access::delegation;
 use crate::state::access::delegation::records::Stored;
 use crate::state::cluster::settings;
 use crate::state::keys::deletion::DeletionStatus;
 use crate::state::keys::{post_quantum, staging};
-use crate::state::records::{self, ClusterRecord, KeyRecord};
+use crate::state::records::{self, ClusterRecord, KeyRecord, VersionRecord};
 use crate::state::rules::Rules;
 use crate::state::secrets::SecretRecord;
 use crate::state::secrets::metadata::{self, SecretMetadata};
@@ -128,7 +132,8 @@ pub enum Format {
     First,
     /// The format of state version 4, which has the additions.
     Second,
-    /// The format of state version 5, which adds its settings, client statuses and delegation records.
+    /// The format of state version 5, which adds its settings, client statuses, delegation records and generated RSA
+    /// versions.
     Third,
 }
 
@@ -153,7 +158,7 @@ impl Format {
         }
     }
 
-    /// Refuses this format if it would drop a restriction that the cluster has.
+    /// Refuses this format if it would drop a restriction that the cluster has, or cannot hold one of its keys.
     pub(crate) fn admit(self, tables: &impl Tables) -> Result<Result<(), Refusal>, StoreFault> {
         if self < Self::Third && !tables.scan(schema::SUSPENSIONS, b"", 1)?.is_empty() {
             let message = "a client is suspended, which this format of backups cannot hold: use the newest format and \
@@ -165,7 +170,35 @@ impl Format {
                            hold: use the newest format and release";
             return Ok(Err(Refusal::new(ErrorCode::WrongState, message)));
         }
+        if self < Self::Third && includes_generated_rsa(tables)? {
+            let message = "backups include a generated RSA key, which this format of backups cannot hold: use the \
+                           newest format and release";
+            return Ok(Err(Refusal::new(ErrorCode::WrongState, message)));
+        }
         if self < Self::Second { steps::admit_released_format(tables) } else { Ok(Ok(())) }
+    }
+}
+
+/// Whether a key that is included in backups, or soon will be, has an RSA version that the cluster generated.
+fn includes_generated_rsa(tables: &impl Tables) -> Result<bool, StoreFault> {
+    let is_generated = |version: &VersionRecord| {
+        version.state != KeyState::Destroyed && version.core().is_some_and(CertificateCore::needs_third_format)
+    };
+    for (id, inclusion) in by_key::<Inclusion>(tables, schema::INCLUSIONS)? {
+        if id.suite() == KeySuite::Rsa
+            && inclusion.from_ms.is_some()
+            && records::versions(tables, &id)?.iter().any(is_generated)
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+impl CertificateCore {
+    /// Whether a file with this sharing has the third format. Releases that lack it would blame the dealers.
+    pub(crate) fn needs_third_format(&self) -> bool {
+        self.rsa_generation_threshold().is_some()
     }
 }
 

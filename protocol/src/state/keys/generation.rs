@@ -18,7 +18,7 @@ use crate::model::change::Change;
 use crate::model::lifecycle::KeyState;
 use crate::model::roster::RosterPlan;
 use crate::model::suite::{KeySuite, RsaSize};
-use crate::state::access::policies;
+use crate::state::access::{policies, tenants};
 use crate::state::backup::inclusions;
 use crate::state::backup::restore::{self, gap, lost_names};
 use crate::state::handler::Execution;
@@ -130,8 +130,8 @@ pub(crate) fn check_generated(rules: &Rules, key: &KeyRecord) -> Result<(), Stop
         return Ok(());
     }
     let message = format!(
-        "key `{0}` is RSA, whose versions are generated from state version 5: run `symbolon cluster upgrade --to 5`, or \
-         import one with `symbolon key rotate {0} --import FILE`",
+        "key `{0}` is RSA, whose versions are generated from state version 5: run `symbolon cluster upgrade --to 5`, \
+         or import one with `symbolon key rotate {0} --import FILE`",
         key.name
     );
     Err(RequiredVersion(5).mark(Refusal::new(ErrorCode::Unsupported, message)).into())
@@ -224,7 +224,11 @@ pub(crate) fn renew(
     expires_ms: Option<u64>,
 ) -> Result<Change, Stop> {
     check_generated(Rules::of(cluster.state_version)?, &key)?;
-    let source = if key.id.suite() == KeySuite::Rsa { Source::Rsa(None, Account::Schedule) } else { Source::Direct };
+    let source = if key.id.suite() == KeySuite::Rsa {
+        Source::Rsa(None, Account::Schedule(tenants::owning(tables, key.name.as_str())?))
+    } else {
+        Source::Direct
+    };
     let place = |before: &VersionRecord| {
         Ok(Placement {
             plan: plan.clone(),

@@ -27,6 +27,7 @@ use crate::state::backup::updates::Updater;
 use crate::state::cluster::settings;
 use crate::state::handler::{Executed, Execution, Handler, Query};
 use crate::state::records::{self, ClusterRecord, KeyRecord, OperationRecord};
+use crate::state::rules::Rules;
 use crate::state::shares::turns;
 use crate::state::{Stop, key_of, operation_id, refuse, split_stop};
 
@@ -150,7 +151,7 @@ fn rotate(
         return refuse(ErrorCode::InvalidArgument, message);
     }
     // Policies and attestations take a key whose first version was generated for one that was never whole.
-    if key.id.origin() == KeyOrigin::Generated {
+    if key.id.origin() == KeyOrigin::Generated && Rules::of(cx.cluster.state_version)?.generates_rsa {
         let message = format!("key `{}` was generated, so it takes no imported version: import a new key", key.name);
         return refuse(ErrorCode::InvalidArgument, message);
     }

@@ -3,7 +3,7 @@
 //! A job is a share operation like any generation. This table adds its size and its place in the queue.
 
 #[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "tests")]
+#[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 mod tests;
 
 use super::degraded::Placement;
@@ -25,13 +25,13 @@ use crate::state::{Stop, operation_id, refuse};
 /// Whose share of the queue a job uses. A client gets no more by opening sessions, nor a tenant by adding clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Account {
-    /// The cluster's own rotations.
-    Schedule,
+    /// The rotations by schedule of a tenant's keys, or of all other keys.
+    Schedule(Option<Tenant>),
     Tenant(Tenant),
     Client(Name),
     LoginRole(Name),
 }
-crate::wire_enum!(Account { 1 => Schedule, 2 => Tenant(tenant), 3 => Client(name), 4 => LoginRole(name) });
+crate::wire_enum!(Account { 1 => Schedule(tenant), 2 => Tenant(tenant), 3 => Client(name), 4 => LoginRole(name) });
 
 impl Account {
     pub(crate) fn of(tables: &impl Tables, requester: &ClientRecord) -> Result<Self, StoreFault> {
@@ -53,18 +53,18 @@ pub(crate) struct Job {
     pub(crate) operation: OperationId,
     pub(crate) size: RsaSize,
     account: Account,
-    /// Jobs start in the order of their turns. An account has one job in each turn.
-    turn: u64,
-    /// The order within a turn.
+    /// The account's place in the line of accounts, the same in all of its jobs.
+    place: u64,
+    /// The order among the account's jobs.
     arrival: u64,
 }
-crate::wire_struct!(Job { operation, size, account, turn, arrival });
+crate::wire_struct!(Job { operation, size, account, place, arrival });
 
 impl Job {
     /// A job at its place in the queue. It is not stored yet.
     ///
     /// # Errors
-    /// `too_large` if the account has its share of the queue.
+    /// `too_large` if the account has its share of the queue, or `operation_running`, which a schedule retries.
     pub(crate) fn new(
         tables: &impl Tables,
         operation: OperationId,
@@ -74,19 +74,38 @@ impl Job {
         let queue = queue(tables)?;
         let own = Vec::from_iter(queue.iter().filter(|job| job.account == account));
         if own.len() >= limits::RSA_JOBS_OF_ACCOUNT {
+            if matches!(account, Account::Schedule(_)) {
+                return refuse(
+                    ErrorCode::OperationRunning,
+                    "other RSA keys are waiting for their rotation by schedule",
+                );
+            }
             let message = format!(
                 "{} RSA keys of this client are being generated or waiting: try again later, or cancel one",
                 limits::RSA_JOBS_OF_ACCOUNT
             );
             return refuse(ErrorCode::TooLarge, message);
         }
-        let turn = own.last().map(|last| last.turn + 1).or(queue.first().map(|running| running.turn)).unwrap_or(0);
-        let arrival = queue.iter().map(|job| job.arrival + 1).max().unwrap_or(0);
-        Ok(Self { operation, size, account, turn, arrival })
+        let place = own.first().map_or_else(|| end_of_line(&queue), |job| job.place);
+        let arrival = own.last().map_or(0, |job| job.arrival + 1);
+        Ok(Self { operation, size, account, place, arrival })
     }
 
     pub(crate) fn store(&self, tables: &mut Transaction<'_>) {
         tables.put(schema::rsa_job(&self.operation), self);
+    }
+
+    /// Removes the job. If it was running, its account has had its turn, and goes to the end of the line.
+    pub(crate) fn remove(&self, tables: &mut Transaction<'_>) -> Result<(), StoreFault> {
+        let queue = queue(tables)?;
+        if queue.first() == Some(self) {
+            let place = end_of_line(&queue);
+            for job in queue.into_iter().filter(|job| job.account == self.account) {
+                Self { place, ..job }.store(tables);
+            }
+        }
+        tables.remove(schema::rsa_job(&self.operation));
+        Ok(())
     }
 
     /// The time that an attempt may take, in milliseconds.
@@ -105,12 +124,19 @@ pub(crate) fn job(tables: &impl Tables, operation: &OperationId) -> Result<Optio
     read(tables, &schema::rsa_job(operation))
 }
 
-/// All jobs in their order. The first one runs.
+fn end_of_line(queue: &[Job]) -> u64 {
+    queue.iter().map(|job| job.place + 1).max().unwrap_or(0)
+}
+
+/// All jobs in their order: the first of each account, then the second of each, and so on. The first one runs.
 pub(crate) fn queue(tables: &impl Tables) -> Result<Vec<Job>, StoreFault> {
     let jobs = rows(tables, schema::RSA_JOBS).map(|row| Ok(decode(&row?.1)?));
     let mut jobs = jobs.collect::<Result<Vec<Job>, StoreFault>>()?;
-    jobs.sort_by_key(|job| (job.turn, job.arrival));
-    Ok(jobs)
+    jobs.sort_by_key(|job| (job.place, job.arrival));
+    let accounts = jobs.chunk_by(|one, other| one.place == other.place);
+    let mut turns = Vec::from_iter(accounts.flat_map(|own| own.iter().enumerate()));
+    turns.sort_by_key(|(turn, job)| (*turn, job.place));
+    Ok(turns.into_iter().map(|(_, job)| job.clone()).collect())
 }
 
 /// Keeps the first 2t-1 nodes of the roster as generators. The others get their shares by healing.

@@ -143,7 +143,7 @@ fn what_all_versions_share_is_frozen() {
         ROTATIONS_AT_ONCE = 8, SCHEDULED_AT_ONCE = 16, SCHEDULED_VERSIONS = 1_024, SCHEDULE_AHEAD_MS = 315_360_000_000,
         SCHEDULE_PATIENCE_MS = 86_400_000, SCHEDULE_RETRY_MS = 60_000, SERIALS = 1_024, SERIALS_PART = 64, SPARES = 15,
         STALENESS_MAX_MS = 300_000, STALENESS_MIN_MS = 300, STALENESS_MS = 1_000, TAGS = 16, TAG_BYTES = 64, VOTERS = 7,
-        RSA_REDISTRIBUTE_ATTEMPT_MS = 45_000, RSA_REDISTRIBUTIONS_AT_ONCE = 4,
+        RSA_REDISTRIBUTE_ATTEMPT_MS = 45_000, RSA_REDISTRIBUTIONS_AT_ONCE = 4, RSA_JOBS_OF_ACCOUNT = 16,
         WARN_MAX_MS = 31_536_000_000, WARN_MS = 604_800_000,
     }
     assert_eq!(payload::TYPES.join(" "), "raw ssh-userauth ssh-certificate sshsig x509 jws dsse checkpoint");
@@ -179,7 +179,7 @@ fn the_newest_version_lists_exactly_the_tags_that_this_release_reads() {
         crate::model::delegation::RecordId, crate::model::delegation::Collection, crate::model::delegation::AuthMethod,
         crate::model::delegation::Author,
         crate::model::delegation::TokenKind, crate::command::request::delegation::TokenEnd,
-        crate::command::request::approval::ApprovalCommand,
+        crate::command::request::approval::ApprovalCommand, crate::model::suite::RsaSize,
     }
 }
 

@@ -53,7 +53,9 @@ fn is_rsa(operation: &OperationRecord) -> bool {
 fn turn(tables: &impl Tables, operation: &OperationRecord) -> Result<Option<Vec<u8>>, StoreFault> {
     let rank = match &operation.moved {
         None if import::is_import(tables, &operation.ceremony)? => IMPORTING,
-        None if operation.waits() => return Ok(None),
+        None if operation.waits() && rsa_jobs::job(tables, &operation.ceremony.operation)?.is_some() => {
+            return Ok(None);
+        }
         None => GENERATING,
         Some(_) if operation.waits() && is_rsa(operation) => {
             let queue = if operation.trigger == Trigger::Schedule { 2 * RSA_QUEUE } else { RSA_QUEUE };
@@ -123,8 +125,8 @@ pub(crate) fn end(
     let id = &operation.ceremony.operation;
     tables.remove(schema::operation(id));
     remove_turn(tables, operation)?;
-    if rsa_jobs::job(tables, id)?.is_some() {
-        tables.remove(schema::rsa_job(id));
+    if let Some(job) = rsa_jobs::job(tables, id)? {
+        job.remove(tables)?;
         let first = rsa_jobs::queue(tables)?.first().map(|job| read(tables, &schema::operation(&job.operation)));
         if let Some(next) = first.transpose()?.flatten().filter(OperationRecord::waits) {
             start(tables, cluster, next)?;

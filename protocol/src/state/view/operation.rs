@@ -81,7 +81,7 @@ pub enum OperationPhase {
     Acknowledging,
     /// Holders store their shares and vote READY.
     Staging,
-    /// A redistribution: it is queued behind others, and its timeout has not started.
+    /// A redistribution or an RSA generation: it is queued behind others, and its timeout has not started.
     Waiting,
 }
 crate::wire_enum!(OperationPhase {

@@ -7,6 +7,7 @@ use super::{Loaded, RestoreRecord, clear, forget_snapshot, gap, has_keys, secret
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, Epoch, KeyId, KeyVersion, NodeId, Threshold};
 use crate::base::limits;
+use crate::base::required_version::RequiredVersion;
 use crate::base::table::{Tables, Transaction, read};
 use crate::base::wire::Bytes;
 use crate::command::request::{DataGrant, Grant};
@@ -164,12 +165,18 @@ fn check_votes(
 ) -> Result<(), Stop> {
     let roster = &record.terms.roster;
     let rules = Rules::of(cluster.state_version)?;
+    if !rules.knows_extensions_of(core) {
+        let message = format!(
+            "key `{}` is a generated RSA key, which needs state version 5: run `symbolon cluster upgrade --to 5`",
+            core.name
+        );
+        return Err(RequiredVersion(5).mark(Refusal::new(ErrorCode::WrongState, message)).into());
+    }
     let fits = (core.cluster, core.membership) == (cluster.cluster, cluster.membership)
         && record.loaded.is_some_and(|loaded| loaded.epoch == core.epoch)
         && (&core.roster, &core.holders) == (roster, roster)
         && core.has_all_words()
         && (core.key.suite() != KeySuite::Rsa || rules.has_import)
-        && rules.knows_extensions_of(core)
         && Threshold::new(core.threshold.get(), roster.len()).is_some();
     if !fits {
         return refuse(ErrorCode::WrongState, "the shares belong to another attempt of the restore: repeat it");

@@ -12,7 +12,6 @@ use crate::base::identity::Identity;
 use crate::base::table::{Overlay, write_to};
 use crate::base::wire::decode;
 use crate::command::entry::{Payload, Witness};
-use crate::command::request::Planned;
 use crate::command::request::{
     Action, Command, DeletionRules, Grant, KeyPolicy, MessageDigest, Role, SettingsCommand, SignedRequest,
     VerifiedRequest,
@@ -22,8 +21,7 @@ use crate::format::v1::outcome::Outcome;
 use crate::format::v1::payload::ContentRule;
 use crate::holder::dealing::import::{Asked, Offer, OneTimeKeys};
 use crate::holder::dealing::{Effect, Host, ShareId, reconcile};
-use crate::model::kind::KeyKind;
-use crate::model::origin::KeyOrigin;
+use crate::model::lifecycle::KeyState;
 use crate::model::suite::KeySuite;
 use crate::sharing::escrow::envelope::SealingKey;
 use crate::sharing::generate::{ShareSecret, activated_vote, sign_ready};
@@ -32,6 +30,7 @@ use crate::sharing::rsa::tests::whole as rsa;
 use crate::state::access::signing::{Clocks, Standing};
 use crate::state::cluster::members::tests::World;
 use crate::state::records::VersionRecord;
+use crate::state::shares::upkeep;
 use crate::testing::{create_key_with, identity, name, node, plan};
 
 const ROOT: u16 = 100;
@@ -404,22 +403,6 @@ fn only_the_importer_gets_only_the_proof_past_policies_and_payload_rules() {
     assert_eq!(sign(&cluster, 120, PROOF_ATTRIBUTE, &proof), Err(ErrorCode::UnknownClient));
     cluster.allow_imports(false);
     assert_eq!(sign(&cluster, ROOT, PROOF_ATTRIBUTE, &proof), Err(ErrorCode::PermissionDenied));
-}
-
-#[test]
-fn an_rsa_key_is_never_generated() {
-    let mut cluster = Cluster::new();
-    let create = KeyKind::Sign(KeySuite::Rsa).create_command(crate::testing::create_key("new", plan(2, 3)));
-    assert_eq!(cluster.ask(ROOT, None, create), Err(ErrorCode::Unsupported));
-    let policy = KeyPolicy { rotate_every_ms: Some(60_000), ..KeyPolicy::default() };
-    assert_eq!(cluster.ask(ROOT, None, begin_command("new", &rsa(0), policy.clone())), Err(ErrorCode::InvalidArgument));
-
-    let id = cluster.import("ca", &rsa(0));
-    assert_eq!(cluster.ask(ROOT, Some(id), Action::SetKeyPolicy { policy }), Err(ErrorCode::InvalidArgument));
-    for action in [rotation(), Action::ScheduleKey { at_ms: 9_000, planned: Planned::Rotate }] {
-        assert_eq!(cluster.ask(ROOT, Some(id), action), Err(ErrorCode::Unsupported));
-    }
-    assert_eq!(cluster.states(&id), [KeyState::Active]);
 }
 
 #[test]
