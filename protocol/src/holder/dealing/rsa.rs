@@ -1,6 +1,10 @@
 //! Drives one node through an attempt to generate an RSA key: collects each round's messages, repeats its own, and
 //! reports who is silent (`docs/spec/rsa-generation.md`).
 
+#[cfg(test)]
+#[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
+mod tests;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 

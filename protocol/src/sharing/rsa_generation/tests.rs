@@ -3,19 +3,23 @@
 use rand_chacha::ChaCha20Rng;
 use rand_core::SeedableRng as _;
 
-use super::party::{Next, Outgoing, Party};
+use super::party::{Next, Outgoing, Party, Round};
 use super::*;
 use crate::crypto::rsa::{DELTA, EXPONENT, Integer, Modulus, weight};
+use crate::crypto::secrecy::testing::{secret_rng, sent, without_leaks};
 
 /// Runs all parties to the end.
 pub(crate) fn generate(bits: u32, t: usize, seed: u64) -> Vec<Generated> {
-    let rng = &mut ChaCha20Rng::seed_from_u64(seed);
+    generate_from(bits, t, &mut ChaCha20Rng::seed_from_u64(seed))
+}
+
+fn generate_from(bits: u32, t: usize, rng: &mut ChaCha20Rng) -> Vec<Generated> {
     let threshold = Threshold::new(t, t).unwrap();
     let terms = (0..2 * t - 1).map(|me| Terms::new(&Digest::from_bytes([7; 32]), bits, threshold, me).unwrap());
     let (mut parties, mut sent): (Vec<_>, Vec<Outgoing>) = terms.map(|terms| Party::start(terms, rng)).unzip();
     let mut results = Vec::new();
     while results.is_empty() {
-        let round = std::mem::take(&mut sent);
+        let round = Vec::from_iter(sent.drain(..).map(|outgoing| published(parties[0].round(), outgoing)));
         for (me, party) in std::mem::take(&mut parties).into_iter().enumerate() {
             let messages = Vec::from_iter(round.iter().map(|from| from.to(me)));
             assert!(messages.iter().all(|message| message.len() <= MESSAGE_BYTES));
@@ -29,6 +33,31 @@ pub(crate) fn generate(bits: u32, t: usize, seed: u64) -> Vec<Generated> {
         }
     }
     results
+}
+
+/// A message as its recipients see it. Revealed contributions stay secret, and an echo depends on no secret.
+fn published(round: Round, outgoing: Outgoing) -> Outgoing {
+    match outgoing {
+        Outgoing::Broadcast(message) if round != Round::Echo && !message.is_empty() => {
+            Outgoing::Broadcast(sent(&message))
+        }
+        other => other,
+    }
+}
+
+mod constant_time {
+    use super::*;
+
+    #[test]
+    fn parties_generate_an_rsa_key() {
+        for t in 2..=4 {
+            without_leaks(|| {
+                for generated in generate_from(256, t, &mut secret_rng(1)) {
+                    sent(&generated.share.to_bytes());
+                }
+            });
+        }
+    }
 }
 
 #[test]
