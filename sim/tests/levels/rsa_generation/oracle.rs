@@ -1,4 +1,4 @@
-//! Follows a run with all seeds, and computes its secrets by the specification, with other arithmetic than the parties'.
+//! Follows a run with all seeds, and computes its secrets by the specification, with another library.
 
 use std::ops::Range;
 use std::sync::LazyLock;
