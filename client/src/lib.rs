@@ -118,6 +118,7 @@ pub use self::cluster::readiness::Health;
 pub use self::cluster::upgrade::Upgrade;
 pub use self::keys::create::generation::{CreateOptions, Created, KeyKind, NewKey, RotateOptions};
 pub use self::keys::create::roster::PlanOptions;
+pub use self::keys::create::rsa::PendingVersion;
 pub use self::keys::lifecycle::states::KeyChange;
 pub use self::keys::rules::policy::PolicyChange;
 pub use self::keys::shares::reshare::{NewShares, OperationPage, ShareMove};
@@ -130,13 +131,14 @@ pub use self::transport::connect::config::{Config, Report, load_genesis};
 pub use self::transport::connect::factor::SecondFactor;
 pub use self::trust::VerifiedKey;
 pub use symbolon_protocol::id::Name;
+pub use symbolon_protocol::internal::rsa_generation::{RsaGeneration, RsaProgress};
 pub use symbolon_protocol::kind::KeyOrigin;
 pub use symbolon_protocol::purpose::KeyPurpose;
 pub use symbolon_protocol::request::{
     ClassRules, DataGrant, DataRole, EarlierSigning, EarlierVersions, KeyClass, KeyPolicy, Planned, Quorum,
 };
 pub use symbolon_protocol::request::{RemovedClient, Suspension};
-pub use symbolon_protocol::suite::{KeySuite, RsaScheme, TaprootTweak, VerifyingKey};
+pub use symbolon_protocol::suite::{KeySuite, RsaScheme, RsaSize, TaprootTweak, VerifyingKey};
 
 // Shared with the command line and the agent. Any release may change these.
 #[doc(hidden)]
@@ -155,6 +157,8 @@ pub use self::base::request_ids::RequestIds;
 pub use self::base::{json_text, names, secret_names};
 #[doc(hidden)]
 pub use self::format::{ssh_certificate, x509};
+#[doc(hidden)]
+pub use self::keys::create::rsa::fit_for_rsa;
 #[doc(hidden)]
 pub use self::transport::connect::bootstrap;
 

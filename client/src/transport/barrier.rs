@@ -5,7 +5,7 @@ use symbolon_protocol::certificate::KeyCertificate;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::fresh::{Claim, Enforced, Expected, Report};
 use symbolon_protocol::history::Leaf;
-use symbolon_protocol::id::NodeId;
+use symbolon_protocol::id::{KeyVersion, NodeId};
 use symbolon_protocol::internal::Confirmation;
 use symbolon_protocol::membership::{Followed, majority};
 use symbolon_protocol::outcome::Outcome;
@@ -141,6 +141,25 @@ impl SignedChange {
     }
 }
 
+/// Verifies the report of the barrier at a version's activation, which came without the request that began it.
+pub(crate) fn check_activation(
+    trust: &Trust,
+    key: &VerifiedKey,
+    version: KeyVersion,
+    report: Report,
+) -> Result<Enforcement, Refusal> {
+    let leaf = activation_of(key, version)?;
+    let followed = trust.followed();
+    check_membership_is_known(&followed, &report)?;
+    let expected = Expected { cluster: trust.cluster(), followed: &followed, claim: Claim::Leaf(leaf) };
+    let checked = report.check(&expected).map_err(bad_report)?;
+    if checked.enforced > Enforced::No && !(report.place.is_some() && has_majority(&followed, &report)) {
+        return Err(unproved());
+    }
+    let missing = checked.missing.into_iter().collect();
+    Ok(Enforcement { enforced: checked.enforced, missing, index: checked.index, report })
+}
+
 /// The failure of an attempt whose report is valid, but signed by too few voters.
 pub(crate) fn unproved() -> Refusal {
     Refusal::new(ErrorCode::NoQuorum, "no majority of the voters has confirmed the change")
@@ -181,9 +200,12 @@ fn activation(outcome: &Outcome, key: Option<&VerifiedKey>) -> Result<Leaf, Refu
     let (Outcome::Generating { version, .. } | Outcome::Activated { version, .. }) = outcome else {
         return Err(bad("answers with an outcome that is not a rotation"));
     };
-    let key = key.ok_or_else(|| bad("answers without the key that it rotated"))?;
-    key.demand(*version)?;
-    let shown = key.view.version(*version).and_then(|shown| shown.certificate.as_ref());
+    activation_of(key.ok_or_else(|| bad("answers without the key that it rotated"))?, *version)
+}
+
+fn activation_of(key: &VerifiedKey, version: KeyVersion) -> Result<Leaf, Refusal> {
+    key.demand(version)?;
+    let shown = key.view.version(version).and_then(|shown| shown.certificate.as_ref());
     let certificate = shown.ok_or_else(|| bad("shows a key without its certificate"))?;
     let KeyCertificate { core, activation, .. } = certificate;
     let outcome = Outcome::activated(core).digest();

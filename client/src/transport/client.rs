@@ -54,6 +54,13 @@ enum Waits {
     Reported,
 }
 
+/// Whether the time that an RSA generation takes counts towards a handle's deadline.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Generations {
+    Counted,
+    Outlasted,
+}
+
 /// Who answers the lists that change often.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Lists {
@@ -118,8 +125,9 @@ impl Shared {
 ///   [Encrypted files](#encrypted-files) · [Secrets](#secrets) · [Derived keys and MACs](#derived-keys-and-macs) ·
 ///   [Key agreement](#key-agreement) · [Rewrapping](#rewrapping)
 /// - **Reading and creating keys:** [Reading keys](#reading-keys) · [Labels and aliases](#labels-and-aliases) ·
-///   [Creating and rotating keys](#creating-and-rotating-keys) · [Importing keys](#importing-keys) ·
-///   [Key ceremonies](#key-ceremonies) · [Migrating to another suite](#migrating-to-another-suite)
+///   [Creating and rotating keys](#creating-and-rotating-keys) · [Generating RSA keys](#generating-rsa-keys) ·
+///   [Importing keys](#importing-keys) · [Key ceremonies](#key-ceremonies) ·
+///   [Migrating to another suite](#migrating-to-another-suite)
 /// - **Managing keys:** [Suspending, revoking and destroying](#suspending-revoking-and-destroying) ·
 ///   [Deleting keys](#deleting-keys) · [Scheduled actions](#scheduled-actions) · [Key policies](#key-policies) ·
 ///   [Earlier versions](#earlier-versions) ·
@@ -161,6 +169,7 @@ pub struct Client {
     fallback: Fallback,
     lists: Lists,
     waits: Waits,
+    generations: Generations,
 }
 
 impl fmt::Debug for Client {
@@ -207,6 +216,7 @@ impl Client {
             fallback: Fallback::Reported,
             lists: Lists::OneNode,
             waits: Waits::Silent,
+            generations: Generations::Counted,
         };
         client.update_links();
         Ok(client)
@@ -311,6 +321,18 @@ impl Client {
     #[must_use]
     pub fn reporting_waits(&self) -> Self {
         Self { waits: Waits::Reported, ..self.twin() }
+    }
+
+    /// A handle on the same connections that waits for an RSA generation for as long as the cluster shows it under way.
+    /// The deadline runs from the last time that it did.
+    #[doc(hidden)] // shared with the command line
+    #[must_use]
+    pub fn outlasting_generations(&self) -> Self {
+        Self { generations: Generations::Outlasted, ..self.twin() }
+    }
+
+    pub(crate) fn outlasts_generations(&self) -> bool {
+        self.generations == Generations::Outlasted
     }
 
     /// Awaits a call that needs a majority of the voters.
@@ -421,6 +443,7 @@ impl Client {
             fallback: self.fallback,
             lists: self.lists,
             waits: self.waits,
+            generations: self.generations,
         }
     }
 }

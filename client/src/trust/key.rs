@@ -80,6 +80,12 @@ impl VerifiedKey {
     pub fn is_post_quantum(&self, version: KeyVersion) -> bool {
         self.any_certified(version).is_some_and(|certified| certified.core.is_post_quantum())
     }
+    /// The threshold at which a version of an RSA key was generated, by its certificate. That many of its generators
+    /// could have learned the key, whatever it was reshared to later.
+    #[must_use]
+    pub fn rsa_generation_threshold(&self, version: KeyVersion) -> Option<usize> {
+        Some(self.any_certified(version)?.core.rsa_generation_threshold()?.get())
+    }
     /// The verified certificate of a version, if it has one.
     #[must_use]
     pub fn any_certified(&self, version: KeyVersion) -> Option<&AnyCertified> {

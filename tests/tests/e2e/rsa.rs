@@ -1,4 +1,6 @@
-//! Imported RSA keys, against OpenSSL and OpenSSH. Their signatures are computed at low priority, like the set-ups of ECDSA.
+//! RSA keys, against OpenSSL and OpenSSH. Their signatures are computed at low priority, like the set-ups of ECDSA.
+
+use std::time::Duration;
 
 use rand_core::OsRng;
 use serde_json::json;
@@ -56,7 +58,7 @@ fn every_form_of_a_key_gives_its_public_key() {
 }
 
 #[test]
-fn weak_and_unsupported_keys_are_refused_by_name_and_none_is_generated() {
+fn weak_and_unsupported_keys_are_refused_by_name() {
     let cluster = Cluster::start(3);
     let sh = shell(&cluster);
     // These bytes are in the private exponent.
@@ -75,12 +77,10 @@ fn weak_and_unsupported_keys_are_refused_by_name_and_none_is_generated() {
         sh.ok(&format!("umask 077; rm -f f; {make}"));
         sh.fails(2, cause, "symbolon key import new f");
     }
-    sh.fails(2, "symbolon key import", "symbolon key create new --suite rsa");
-    sh.fails(2, "cannot rotate by itself", "symbolon key import new a.pem --rotate-every 30d");
+    sh.fails(2, "after the import", "symbolon key import new a.pem --rotate-every 30d");
     sh.fails(2, "cannot become", "symbolon key import new a.pem --suite ed25519");
     assert_eq!(sh.ok("symbolon key list -o json").json()["keys"], json!([]));
-    sh.fails(2, "symbolon key import", "symbolon key create ed; symbolon key migrate ed --suite rsa");
-    sh.fails(2, "leave --rsa-scheme out", "symbolon sign ed message --rsa-scheme pss-sha256");
+    sh.fails(2, "leave --rsa-scheme out", "symbolon key create ed; symbolon sign ed message --rsa-scheme pss-sha256");
 }
 
 #[test]
@@ -192,7 +192,7 @@ fn a_key_signs_without_a_holder_and_after_refresh_healing_and_resharing() {
 }
 
 #[test]
-fn a_key_rotates_only_by_importing_a_new_private_key() {
+fn an_imported_key_rotates_by_importing_a_new_private_key() {
     let cluster = Cluster::start(3);
     let sh = shell(&cluster);
     sh.ok(
@@ -200,13 +200,11 @@ fn a_key_rotates_only_by_importing_a_new_private_key() {
         symbolon key import a a.pem; symbolon key create ed
         symbolon identity new --file ann; symbolon client add ann --public-key ann.pub --role key-admin --key '*'",
     );
-    sh.fails(2, "--import", "symbolon key rotate a");
-    sh.fails(2, "--import", "symbolon key schedule a rotate --at 1d");
-    sh.fails(2, "cannot rotate by itself", "symbolon key policy a --rotate-every 30d");
+    sh.ok("symbolon key schedule a rotate --at 1d; symbolon key policy a --rotate-every 30d");
     sh.fails(2, "only RSA keys rotate by import", "symbolon key rotate ed --import b.pem");
     sh.fails(2, "only RSA keys rotate by import", "symbolon key rotate a --import ed.pem");
     sh.fails(3, "import key", "symbolon --identity ann key rotate a --import b.pem");
-    sh.ok("symbolon key rotate --all").prints("rotates with --import").prints("1 done, 0 failed, 0 pending, 1 skipped");
+    sh.ok("symbolon key rotate --all --dry-run").prints("0 done, 0 failed, 2 pending, 0 skipped");
 
     sh.ok(&format!("{}; cp signature first", signs_like("a", "a.pem")));
     sh.ok("symbolon key suspend a; symbolon key rotate a --import b.pem").says("was suspended and signs again");
@@ -225,6 +223,79 @@ fn a_key_rotates_only_by_importing_a_new_private_key() {
         hash=$(openssl rsa -in a.pem -noout -modulus | cut -d= -f2 | basenc -d --base16 | sha256sum | cut -c-64)
         symbolon key show a | grep $hash; symbolon revocations --out list; grep ^$hash list");
     sh.ok("openssl pkey -in b.pem -pubout -out b.pub; symbolon key verify-migration migration.json --public-key b.pub");
+}
+
+#[test]
+fn a_generation_that_cannot_work_is_refused_before_it_begins() {
+    let mut cluster = Cluster::start(4);
+    let sh = shell(&cluster);
+    for (options, cause) in [
+        ("--suite rsa --threshold 3", "takes 5 nodes, and the roster has 4: give --threshold 2"),
+        ("--suite rsa --roster node1,node2", "add a node"),
+        ("--suite rsa --bits 1024", "2048, 3072 or 4096"),
+        ("--suite rsa --allow-degraded", "never generated degraded"),
+        ("--bits 2048", "only to keys of suite rsa"),
+        ("--no-wait", "only to keys of suite rsa"),
+    ] {
+        sh.fails(2, cause, &format!("symbolon key create new {options}"));
+    }
+    crate::degraded::take_down(&mut cluster, 4);
+    let run = sh.run("symbolon key create new --suite rsa --roster node1,node2,node3,node4 --no-wait").exits(4);
+    assert!(run.stderr.contains("node4") && !run.stderr.contains("--allow-degraded"), "{}", run.stderr);
+    assert_eq!(sh.ok("symbolon key list -o json").json()["keys"], json!([]));
+}
+
+/// A search may end at any time, so the job under test is queued behind several large ones.
+#[test]
+fn a_job_is_left_resumed_and_cancelled() {
+    let cluster = Cluster::start(3);
+    let sh = shell(&cluster);
+    sh.ok("for n in {1..6}; do symbolon key create ahead$n --suite rsa --bits 4096 --no-wait; done");
+    let create = "symbolon key create new --suite rsa --bits 2048";
+    let first = sh.ok(&format!("{create} --no-wait -o json")).json();
+    let again = sh.ok(&format!("{create} --no-wait -o json")).json();
+    assert_eq!(
+        [&again["key_id"], &again["state"], &again["request_id"]],
+        [&first["key_id"], &json!("pending"), &json!(null)]
+    );
+    sh.fails(5, "with 2048 bits", "symbolon key create new --suite rsa");
+    sh.fails(5, "other tags or rules", &format!("{create} --tag env=prod"));
+    sh.fails(4, "symbolon key wait new", &format!("{create} --timeout 5s"));
+    sh.ok("symbolon key wait new 2>notes & until grep -q 'queued behind' notes; do kill -0 $!; sleep 0.1; done
+        kill $!; wait $! || grep 'symbolon key cancel new' notes");
+    assert_eq!(sh.ok("symbolon key show new -o json").json()["versions"][0]["generation"]["bits"], 2048);
+
+    assert_eq!(sh.ok("symbolon key cancel new -o json").json()["state"], "failed");
+    assert!(sh.run("symbolon key wait new").stderr.contains("it was cancelled"));
+    sh.fails(5, "no RSA version", "symbolon key cancel new");
+    assert_ne!(sh.ok(&format!("{create} --no-wait -o json")).json()["key_id"], first["key_id"]);
+}
+
+#[test]
+fn a_generated_key_signs_for_openssl_and_an_imported_one_rotates_to_a_generated_version() {
+    let cluster = Cluster::start(3);
+    let sh = shell(&cluster);
+    let verifies = |key: &str| {
+        format!(
+            "symbolon sign {key} message --format raw --out signature; symbolon key export-public {key} >new.pub
+             openssl dgst -sha256 -verify new.pub -signature signature message"
+        )
+    };
+    let await_end = |key: &str| {
+        let wait = format!("symbolon key wait {key} --timeout 10s");
+        wait_until("the generation", Duration::from_mins(15), || sh.run(&wait).code == 0);
+        sh.ok(&wait)
+    };
+    sh.ok("symbolon key create new --suite rsa --bits 2048 --no-wait; symbolon key import a a.pem
+        symbolon key rotate a --no-wait");
+    await_end("new").prints("modulus of 2048 bits").says("preview");
+    sh.ok(&format!("{}; symbolon key show new", verifies("new"))).prints("at threshold 2: the private key was never");
+
+    await_end("a").prints("version 2 is active").prints("enforced: yes");
+    sh.ok(&format!("{}; ! cmp new.pub a.pub", verifies("a")));
+    let versions = sh.ok("symbolon key show a -o json").json()["versions"].clone();
+    assert_eq!([&versions[0]["origin"], &versions[1]["origin"]], ["imported", "generated"]);
+    assert_eq!(versions[1]["generation_threshold"], 2);
 }
 
 #[test]

@@ -242,8 +242,11 @@ fn done(outcome: &Outcome, proposal: &Proposal) -> String {
             let what = if key.purpose().protects_data() { "repeat the command" } else { "have it signed" };
             format!("`{requester}` can {what} now, until {}", parse::rfc3339(*until_ms))
         }
-        Outcome::Generating { key, version } if key.origin_of(*version) == symbolon_client::KeyOrigin::Imported => {
+        Outcome::Generating { .. } if matches!(proposal.body.action, request::Command::Import(_)) => {
             format!("`{requester}` can repeat the import now, within a day")
+        }
+        Outcome::Generating { key, .. } if key.suite() == symbolon_client::KeySuite::Rsa => {
+            "its generation is queued, and `symbolon key wait` waits for it".to_owned()
         }
         Outcome::Generating { .. } | Outcome::Redistributing { .. } => {
             "it has begun, and `symbolon key show` tells how far it is".to_owned()

@@ -34,7 +34,7 @@ pub(crate) struct Global {
     #[command(flatten)]
     pub(crate) connection: ConnectionArgs,
     /// Timeout of each call, in seconds or as a duration such as 30s [default: 10; 30 to withdraw a permission; 60 to
-    /// generate, refresh or reshare a key]
+    /// generate, refresh or reshare a key; none to generate an RSA key]
     #[arg(long, global = true, value_name = "SECONDS", value_parser = parse::seconds, help_heading = "Common options")]
     pub(crate) timeout: Option<Duration>,
     /// Request attribute for policies, or the encryption context where a command has one; may be repeated
@@ -107,6 +107,9 @@ impl Context {
         let reporter = Reporter { out: Arc::clone(&self.out), noted: Mutex::default() };
         config.report = Some(Arc::new(move |refusal: &Refusal| reporter.report(refusal)));
         let mut client = self.connection()?.connect(config).await?.reporting_waits();
+        if self.global.timeout.is_none() {
+            client = client.outlasting_generations();
+        }
         if let Some(text) = &self.global.justification {
             client = client.with_justification(text).await?;
         }

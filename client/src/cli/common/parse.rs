@@ -115,11 +115,12 @@ pub(crate) fn purpose(text: &str) -> Result<KeyPurpose, String> {
 
 /// A suite whose keys the cluster generates.
 pub(crate) fn suite(text: &str) -> Result<symbolon_client::KeySuite, String> {
-    any_suite(text).and_then(|suite| suite.check_generated().map(|()| suite).map_err(|refusal| refusal.message))
+    text.parse().map_err(|refusal: symbolon_protocol::error::Refusal| refusal.message)
 }
 
-pub(crate) fn any_suite(text: &str) -> Result<symbolon_client::KeySuite, String> {
-    text.parse().map_err(|refusal: symbolon_protocol::error::Refusal| refusal.message)
+pub(crate) fn rsa_size(text: &str) -> Result<symbolon_client::RsaSize, String> {
+    let bits = text.parse().map_err(|_| "2048, 3072 or 4096 is expected".to_owned())?;
+    symbolon_client::RsaSize::from_bits(bits).map_err(|refusal| refusal.message)
 }
 
 /// `name=value`.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use symbolon_client::deletion::DeletionRules;
 use symbolon_client::describe::proposal::requester;
-use symbolon_client::{Client, Error, PlanOptions, Proposal};
+use symbolon_client::{Client, Error, KeySuite, PlanOptions, Proposal};
 use symbolon_protocol::backup::ATTRIBUTE;
 use symbolon_protocol::backup::custodian::Custody;
 use symbolon_protocol::error::ErrorCode;
@@ -25,6 +25,7 @@ use crate::cli::common::enforcement::enforced;
 use crate::cli::common::holders::warn_if_fragile;
 use crate::cli::common::out::{Done, Stop, first_of};
 use crate::cli::common::parse::rfc3339;
+use crate::cli::keys::generation;
 
 /// Between two looks for the report of a backup service.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -192,12 +193,14 @@ impl NewKey {
         let Some(Action::CreateKey { name, plan, tags, policy, .. }) = asked.as_action() else { return false };
         let options = match *asked {
             Command::Key(KeyCommand::CreateWithRules { rules, post_quantum, no_backup, .. }) => {
-                (rules, post_quantum, no_backup)
+                (rules, post_quantum, no_backup, None)
             }
-            _ => (DeletionRules::default(), false, false),
+            Command::Key(KeyCommand::CreateRsa { size, rules, no_backup, .. }) => (rules, false, no_backup, Some(size)),
+            _ => (DeletionRules::default(), false, false, None),
         };
         (name, tags, policy, asked.new_kind()) == (&self.name, &self.tags, &self.policy, self.kind)
-            && options == (self.options.deletion, self.options.post_quantum, self.options.no_backup)
+            && options
+                == (self.options.deletion, self.options.post_quantum, self.options.no_backup, self.options.rsa_size)
             && body.context.get(ATTRIBUTE) == custodians.as_ref()
             && self.holders.holders.is_none_or(|count| count == plan.roster.len())
             && self.holders.threshold.is_none_or(|threshold| threshold == plan.threshold.get())
@@ -281,11 +284,25 @@ async fn create(context: &Context, client: &Client, key: &NewKey) -> Done {
         }
         backed_up = Some(handle);
     }
-    let plan = client.plan(name, holders).await?;
+    let is_rsa = kind.suite() == KeySuite::Rsa;
+    let plan = if is_rsa { client.plan_rsa(name, holders).await } else { client.plan(name, holders).await }?;
     warn_if_fragile(context, &plan);
     let new =
         symbolon_client::NewKey { tags: tags.clone(), policy: policy.clone(), ..symbolon_client::NewKey::new(plan) };
-    backed_up.as_ref().unwrap_or(client).create_key_with(name, *kind, new, *options).await?;
+    let creator = backed_up.as_ref().unwrap_or(client);
+    if is_rsa {
+        // An earlier run may have been cut off while it waited.
+        let work = async {
+            match creator.resumable_rsa_key(name, &new, *options).await? {
+                Some(version) => creator.await_version(name, version).await.map(drop),
+                None => creator.create_key_with(name, *kind, new, *options).await.map(drop),
+            }
+        };
+        generation::with_progress(context, client, name, work).await?;
+        generation::note_preview(context);
+    } else {
+        creator.create_key_with(name, *kind, new, *options).await?;
+    }
     if earlier.is_some() {
         client.set_earlier_signing(name, *earlier).await?;
     }

@@ -4,10 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_client::mounts::{Engine, Mount};
 use symbolon_client::settings::Setting;
-use symbolon_client::{ClassRules, Client, Error, KeyPolicy, KeyPurpose, Name, RemovedClient, Suspension, now_ms};
+use symbolon_client::{
+    ClassRules, Client, Error, KeyOrigin, KeyPolicy, KeyPurpose, KeySuite, Name, RemovedClient, Suspension,
+    VerifyingKey, now_ms,
+};
 use symbolon_protocol::backup::custodian::Custody;
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::id::{ClusterId, NodeId};
+use symbolon_protocol::id::{ClusterId, KeyVersion, NodeId};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::internal::config::{Configuration, KeyConfiguration};
 use symbolon_protocol::membership::Membership;
@@ -29,6 +32,8 @@ pub(super) struct Cluster {
     pub(super) state_version: u32,
     pub(super) configuration: Configuration,
     pub(super) keys: BTreeMap<Name, KeyConfiguration>,
+    /// The size of each RSA key's current version.
+    pub(super) rsa_bits: BTreeMap<Name, u32>,
     pub(super) membership: Membership,
     /// The identity of the client that asks.
     pub(super) caller: PublicKey,
@@ -49,7 +54,20 @@ impl Cluster {
             let open = Error::new(ErrorCode::WrongState, "a restore into this cluster is open");
             return Err(open.with_hint("finish it first: `symbolon restore status` shows what is left").into());
         }
-        let keys = client.key_configurations().await?.into_iter().map(|key| (key.name.clone(), key)).collect();
+        let mut keys = BTreeMap::new();
+        let mut rsa_bits = BTreeMap::new();
+        for key in client.key_configurations().await? {
+            if key.id.suite() == KeySuite::Rsa && !key.is_deleted {
+                let shown = client.peek_key(&key.name).await?;
+                // A key that is being generated is still to be created, so that `apply` waits for its job.
+                if shown.view.current.is_none() && client.rsa_job_of(&shown).await?.is_some() {
+                    continue;
+                }
+                let public_key = shown.verifying_key(shown.view.current.unwrap_or(KeyVersion::FIRST));
+                rsa_bits.extend(public_key.and_then(VerifyingKey::rsa_bits).map(|bits| (key.name.clone(), bits)));
+            }
+            keys.insert(key.name.clone(), key);
+        }
         let membership = Membership::clone(&client.members());
         let removed = client.without_fallback().removed_clients().await?;
         let suspended = client.suspended_clients().await?;
@@ -59,6 +77,7 @@ impl Cluster {
             state_version: client.state_version().await?,
             configuration,
             keys,
+            rsa_bits,
             membership,
             caller: client.identity(),
             removed,
@@ -125,6 +144,11 @@ impl Cluster {
         let is_shown = |key: &&KeyConfiguration| !key.is_deleted && !key.has_parent && key.name.as_str() != LOG_KEY;
         // Release 0.4.0 can read the file for as long as no later setting is on.
         let is_stated = |setting: &&Setting| setting.state_version() <= 4 || settings.contains(*setting);
+        let section = |key: &KeyConfiguration| {
+            // For the same reason, an imported key has no size here.
+            let bits = self.rsa_bits.get(&key.name).copied().filter(|_| key.id.origin() == KeyOrigin::Generated);
+            (key.name.to_string(), file::Key { bits, ..key_section(key) })
+        };
         let no_defaults =
             Defaults { log_key: Some(self.has_key(LOG_KEY)), secrets_key: Some(false), ..Defaults::default() };
         File {
@@ -139,7 +163,7 @@ impl Cluster {
             custodians: self.latest_custody().map(custodians_section),
             classes: classes.iter().map(|(class, rules)| (class.to_string(), class_section(rules))).collect(),
             mounts: mounts.iter().map(|mount| (mount.path.to_string(), mount_section(mount))).collect(),
-            keys: self.keys.values().filter(is_shown).map(|key| (key.name.to_string(), key_section(key))).collect(),
+            keys: self.keys.values().filter(is_shown).map(section).collect(),
             ..access::to_file(access)
         }
     }

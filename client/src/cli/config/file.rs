@@ -187,7 +187,9 @@ pub(super) struct Key {
     pub(super) purpose: Option<String>,
     /// The algorithm of a signing key, such as "ed25519" (the default) or "ecdsa-p256".
     pub(super) suite: Option<String>,
-    /// Holders needed to use it. Default: more than half, or what its class requires.
+    /// The size of an RSA key: 2048, 3072 (the default) or 4096.
+    pub(super) bits: Option<u32>,
+    /// Holders needed to use it. Default: what its class requires, or more than half; for RSA, half and at most 4.
     pub(super) threshold: Option<usize>,
     /// The number of its holders. Default: all nodes, at most seven.
     pub(super) holders: Option<usize>,

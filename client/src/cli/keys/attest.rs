@@ -13,7 +13,7 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, KeyVersion};
 use symbolon_protocol::limits::TICKET_BYTES;
 
-use super::json;
+use super::{generation, json};
 use crate::cli::common::context::Context;
 use crate::cli::common::names::versioned;
 use crate::cli::common::out::{Done, usage};
@@ -145,12 +145,15 @@ fn report(context: &Context, verb: &str, attestation: &Attestation, holders: &[A
     if context.out.is_json() {
         return context.out.json(&document);
     }
-    let json::Attested { version, epoch, public_key, origin, threshold, challenge, holders, .. } = document;
+    let json::Attested {
+        version, epoch, public_key, origin, generation_threshold, threshold, challenge, holders, ..
+    } = document;
     let key = versioned(&attestation.certificate.core.name, version);
     let attested = holders.iter().filter(|holder| holder.tpm_key.is_some()).count();
     context.out.line(&format!("{verb} {attested} of the {} holders of {key}", holders.len()))?;
     context.out.line(&format!("threshold {threshold}, epoch {epoch}"))?;
     context.out.line(&format!("origin {origin}"))?;
+    generation_threshold.iter().try_for_each(|threshold| context.out.line(&generation::never_whole(*threshold)))?;
     context.out.line(&format!("public key {public_key}"))?;
     context.out.line(&format!("challenge {challenge}"))?;
     let rows = holders.into_iter().map(|one| vec![one.node, one.tpm_key.unwrap_or_else(|| "not attested".to_owned())]);

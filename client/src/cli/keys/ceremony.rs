@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use symbolon_client::ceremony::{Ceremony, CeremonyFile, Shown, is_spoken, spoken};
-use symbolon_client::{Client, Error, KeyPurpose, Name, NewKey};
+use symbolon_client::{Client, Error, KeyPurpose, KeySuite, Name, NewKey, RsaSize};
 use symbolon_files::input::read_lines;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, NodeId};
@@ -13,6 +13,7 @@ use symbolon_protocol::request::{
     Action, AsCommand as _, KeyCeremony, KeyClass, Participant, RosterPlan, check_value_of,
 };
 
+use super::generation::{self, RsaOptions};
 use super::{create, json};
 use crate::cli::access::approval;
 use crate::cli::common::context::{Context, DEADLINE, KEY_DEADLINE};
@@ -59,7 +60,10 @@ pub(crate) struct Plan {
     key: create::Create,
     /// Signature suite of the key
     #[arg(long, value_parser = parse::suite, default_value = "ed25519")]
-    suite: symbolon_client::KeySuite,
+    suite: KeySuite,
+    /// Size of an RSA key: 2048, 3072 or 4096 [default: 3072]
+    #[arg(long, value_name = "N", value_parser = parse::rsa_size)]
+    bits: Option<RsaSize>,
     /// A participant and the nodes they are responsible for; may be repeated. This client must be a participant
     #[arg(long = "participant", value_name = "CLIENT[=NODE,...]", value_parser = participant, required = true)]
     participants: Vec<(Name, Vec<Name>)>,
@@ -119,12 +123,17 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
 }
 
 async fn plan(context: &Context, mut args: Plan) -> Done {
+    RsaOptions { bits: args.bits, no_wait: false }.check(args.suite)?;
     args.key.policy = args.key.policy.or_class(KeyClass::Master);
-    let (client, name, mut key) = create::planned(context, args.key, KeyPurpose::Sign).await?;
+    let (client, name, mut key) = create::planned(context, args.key, KeyPurpose::Sign, Some(args.suite)).await?;
     // Who holds shares is confirmed before: nobody steps in.
     key.plan.spares = Vec::new();
     let ceremony = ceremony(&client, &key.plan, args.participants).await?;
-    let digest = client.plan_ceremony_with(&name, args.suite, NewKey { ceremony: Some(ceremony), ..key }).await?;
+    let key = NewKey { ceremony: Some(ceremony), ..key };
+    let digest = match args.bits {
+        Some(size) => client.plan_rsa_ceremony(&name, size, key).await?,
+        None => client.plan_ceremony_with(&name, args.suite, key).await?,
+    };
     if context.out.is_json() {
         return context.out.json(&json::CeremonyPlanned { key: name.to_string(), digest: digest.to_string() });
     }
@@ -170,7 +179,14 @@ async fn ceremony(client: &Client, plan: &RosterPlan, named: Vec<(Name, Vec<Name
 
 async fn make(context: &Context, digest: Digest) -> Done {
     let client = context.client(KEY_DEADLINE).await?;
-    let created = client.run_ceremony(&client.any_proposal(&digest.to_string()).await?).await?;
+    let proposal = client.any_proposal(&digest.to_string()).await?;
+    let run = client.run_ceremony(&proposal);
+    let created = match proposal.body.action.as_action() {
+        Some(Action::CreateKey { name, .. }) if proposal.body.action.new_key_id(&digest).suite() == KeySuite::Rsa => {
+            generation::followed(context, &client, name, run).await?
+        }
+        _ => run.await?,
+    };
     let Some(certified) = created.key.any_certified(created.version) else {
         return fail(ErrorCode::Internal, "a key was created without a certificate");
     };

@@ -6,12 +6,14 @@ use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
 use symbolon_client::{
-    Client, CreateOptions, Created, Error, KeyClass, KeyKind, KeyPolicy, KeyPurpose, KeySuite, Name, NewKey,
-    PlanOptions, now_ms,
+    Client, CreateOptions, Created, Enforcement, Error, KeyClass, KeyKind, KeyPolicy, KeyPurpose, KeySuite, Name,
+    NewKey, PlanOptions, VerifiedKey, now_ms,
 };
 use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::{KeyVersion, RequestId};
 use symbolon_protocol::state::view::OperationPhase;
 
+use super::generation::{self, RsaOptions};
 use super::payload::PayloadOptions;
 use super::rules::{self, PolicyOptions, warn_if_inexact};
 use super::{earlier, json, operation};
@@ -30,7 +32,8 @@ const LOOK: Duration = Duration::from_millis(250);
 /// Who holds shares.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Holders {
-    /// Holders required to use the key [default: more than half of the roster]
+    /// Holders required to use the key [default: more than half of the roster; to generate an RSA key, half, and at
+    /// most 4]
     #[arg(long, value_name = "T")]
     threshold: Option<usize>,
     /// Nodes that hold the key's shares [default: all nodes, at most seven]
@@ -73,8 +76,14 @@ pub(crate) struct Create {
     payload: PayloadOptions,
 }
 
-/// The key that arguments ask for, and the client that can ask for it.
-pub(crate) async fn planned(context: &Context, args: Create, purpose: KeyPurpose) -> Done<(Client, Name, NewKey)> {
+/// The key that arguments ask for, and the client that can ask for it. `generated` is the key's suite, unless it is
+/// imported.
+pub(crate) async fn planned(
+    context: &Context,
+    args: Create,
+    purpose: KeyPurpose,
+    generated: Option<KeySuite>,
+) -> Done<(Client, Name, NewKey)> {
     let tags = tag_map(args.tags)?;
     let content = args.payload.rule()?.unwrap_or_default();
     let mut client = context.client(KEY_DEADLINE).await?;
@@ -88,7 +97,10 @@ pub(crate) async fn planned(context: &Context, args: Create, purpose: KeyPurpose
     }
     let class_rules = args.policy.class_rules(&client).await?;
     let options = PlanOptions { quorum: args.policy.quorum(class_rules.as_ref()), ..args.holders.into() };
-    let plan = client.plan(&args.name, &options).await?;
+    let plan = match generated {
+        Some(KeySuite::Rsa) => client.plan_rsa(&args.name, &options).await?,
+        _ => client.plan(&args.name, &options).await?,
+    };
     warn_if_fragile(context, &plan);
     let expires_ms = args.expires.map(|when| when.at_ms(now_ms()));
     let policy =
@@ -103,22 +115,32 @@ pub(super) async fn create(
     args: Create,
     (purpose, suite): (KeyPurpose, KeySuite),
     options: CreateOptions,
+    rsa: RsaOptions,
 ) -> Done {
     if purpose.protects_data() && suite != KeySuite::Ed25519 {
         return usage(format!("a key with purpose `{purpose}` has no suite"), "leave --suite out");
     }
+    rsa.check(suite)?;
     if options.post_quantum {
         check_post_quantum(purpose)?;
     }
     let kind = KeyKind::new(purpose, suite);
     let is_undecided = purpose.protects_data() && !args.backup && !options.no_backup;
-    let (client, name, key) = planned(context, args, purpose).await?;
+    let (client, name, key) = planned(context, args, purpose, Some(suite)).await?;
     if let Some(class @ (KeyClass::Kek | KeyClass::Dek)) = key.policy.class.filter(|_| !purpose.protects_data()) {
         context.out.note(&format!("class `{class}` sets rules only: without --purpose encrypt, this key signs"));
     }
+    if suite == KeySuite::Rsa
+        && let Some(version) = client.resumable_rsa_key(&name, &key, options).await?
+    {
+        return generation::resume(context, &client, (&name, version), rsa).await;
+    }
+    if rsa.no_wait {
+        return generation::leave(context, &client, &name, client.begin_rsa_key(&name, key, options).await?).await;
+    }
     let started = Instant::now();
-    let created = watched(context, &client, &name, client.create_key_with(&name, kind, key, options)).await?;
-    print_created(context, &client, &created, started)?;
+    let created = watched(context, &client, (&name, suite), client.create_key_with(&name, kind, key, options)).await?;
+    print_finished(context, &client, &Finished::from(&created), started)?;
     if is_undecided {
         context.out.note(&match coverage::of_key(&client, &name).await.is_some_and(|key| key.included) {
             true => format!("key `{name}` is included in backups"),
@@ -136,15 +158,18 @@ pub(super) async fn create(
     Ok(())
 }
 
-/// Shows on a terminal how far a key is while it is being made.
+/// Shows how far a key is while it is being made.
 pub(super) async fn watched(
     context: &Context,
     client: &Client,
-    name: &Name,
+    (name, suite): (&Name, KeySuite),
     made: impl Future<Output = Result<Created, Error>>,
-) -> Result<Created, Error> {
+) -> Done<Created> {
+    if suite == KeySuite::Rsa {
+        return generation::followed(context, client, name, made).await;
+    }
     if context.out.is_json() || !stderr().is_terminal() {
-        return made.await;
+        return Ok(made.await?);
     }
     let bar = ProgressBar::new(0);
     if let Ok(style) = ProgressStyle::with_template("{spinner} [{bar:24}] {pos}/{len} shares ready, {elapsed} {msg}") {
@@ -157,7 +182,7 @@ pub(super) async fn watched(
         never = look(client, name, &bar) => never,
     };
     bar.finish_and_clear();
-    result
+    Ok(result?)
 }
 
 /// Looks at the key again and again; never returns.
@@ -179,7 +204,21 @@ async fn look<T>(client: &Client, name: &Name, bar: &ProgressBar) -> T {
     }
 }
 
-pub(super) fn print_created(context: &Context, client: &Client, created: &Created, started: Instant) -> Done {
+/// A version that is certified. A command that only waited for it knows no request.
+pub(super) struct Finished<'a> {
+    pub(super) key: &'a VerifiedKey,
+    pub(super) version: KeyVersion,
+    pub(super) request_id: Option<RequestId>,
+    pub(super) enforcement: Option<&'a Enforcement>,
+}
+
+impl<'a> From<&'a Created> for Finished<'a> {
+    fn from(Created { key, version, request_id, enforcement }: &'a Created) -> Self {
+        Self { key, version: *version, request_id: Some(*request_id), enforcement: enforcement.as_ref() }
+    }
+}
+
+pub(super) fn print_finished(context: &Context, client: &Client, created: &Finished<'_>, started: Instant) -> Done {
     let elapsed = started.elapsed();
     let view = &created.key.view;
     let version = created.version;
@@ -197,24 +236,29 @@ pub(super) fn print_created(context: &Context, client: &Client, created: &Create
         algorithm: view.id.suite().to_string(),
         purpose: purpose.name(),
         origin: certified.core.origin().name(),
+        bits: certified.public_key.rsa_bits(),
+        generation_threshold: created.key.rsa_generation_threshold(version),
         post_quantum: certified.core.is_post_quantum(),
         public_key: signs.then(|| certified.public_key.to_string()),
         threshold: shown.threshold.get(),
         holders: node_names(client, &shown.roster),
         epoch: certified.core.epoch.get(),
-        request_id: created.request_id.to_string(),
+        request_id: created.request_id.map(|id| id.to_string()),
         milliseconds: elapsed.as_secs_f64() * 1000.0,
-        enforcement: common::json::Enforcement::new(client, created.enforcement.as_ref()),
+        enforcement: common::json::Enforcement::new(client, created.enforcement),
     };
     if context.out.is_json() {
         return context.out.json(&made);
     }
     let json::Made { key, state, threshold, holders, milliseconds, .. } = &made;
     let post_quantum = if made.post_quantum { ", post-quantum" } else { "" };
-    context
-        .out
-        .line(&format!("key {key} version {version} is {state} ({}{post_quantum})", keys::kind(&created.key)))?;
-    made.public_key.iter().try_for_each(|public_key| context.out.line(&format!("public key {public_key}")))?;
+    context.out.line(&format!("key {key} version {version} is {state} ({}{post_quantum})", keys::kind(created.key)))?;
+    if let Some(bits) = made.bits {
+        context.out.line(&format!("modulus of {bits} bits"))?;
+        context.out.line(&format!("fingerprint {}", keys::fingerprints(&certified.public_key).0))?;
+    } else if let Some(public_key) = &made.public_key {
+        context.out.line(&format!("public key {public_key}"))?;
+    }
     let verb = if signs { "signs" } else { "works" };
     context.out.line(&format!("{verb} with any {threshold} of {}", holders.join(", ")))?;
     context.out.note(&format!("done in {milliseconds:.0} ms"));

@@ -33,7 +33,7 @@ pub(crate) struct Import {
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<SecretFile>,
     /// Suite of the key; a secp256k1 key can be ecdsa-secp256k1 or bip340 [default: ed25519, ECDSA or rsa, by the file]
-    #[arg(long, value_parser = parse::any_suite)]
+    #[arg(long, value_parser = parse::suite)]
     suite: Option<KeySuite>,
     /// Exclude the key from backups, and from warnings about missing backups
     #[arg(long, conflicts_with = "backup")]
@@ -56,7 +56,7 @@ pub(super) async fn import(context: &Context, args: Import) -> Done {
     options.allow_degraded = args.degraded.allow_degraded;
     options.deletion = args.deletion.rules();
     let is_backed_up = args.key.backup;
-    let (client, name, key) = planned(context, args.key, KeyPurpose::Sign).await?;
+    let (client, name, key) = planned(context, args.key, KeyPurpose::Sign, None).await?;
     let asked = Asked { file, expires_ms: key.expires_ms, roster: key.plan.roster.clone(), is_backed_up };
     report(context, &client, &client.import_key(&name, &private, key, options).await?, &asked).await
 }

@@ -12,7 +12,8 @@ use symbolon_client::{KeySuite, Name};
 use symbolon_files::input;
 use symbolon_protocol::error::ErrorCode;
 
-use crate::cli::common::context::{Context, DEADLINE};
+use super::generation;
+use crate::cli::common::context::{Context, DEADLINE, KEY_DEADLINE};
 use crate::cli::common::names::versioned;
 use crate::cli::common::out::{Done, fail, usage};
 use crate::cli::common::{files, parse};
@@ -25,7 +26,7 @@ pub(crate) struct Migrate {
     /// Name of the key
     #[arg(value_parser = parse::name)]
     key: Name,
-    /// Suite of the successor: ed25519, ecdsa-p256, ecdsa-secp256k1, bip340 or ed25519-mldsa65
+    /// Suite of the successor: ed25519, ecdsa-p256, ecdsa-secp256k1, bip340, ed25519-mldsa65 or rsa (3072 bits)
     #[arg(long, value_parser = parse::suite)]
     suite: KeySuite,
     /// Name of the successor [default: KEY-SUITE]
@@ -106,7 +107,10 @@ pub(super) async fn migrate(context: &Context, args: Migrate) -> Done {
         return usage("the successor's default name would be too long", "give one with --name");
     };
     let out = context.outputs().optional(args.out.as_deref().filter(|path| !symbolon_files::is_stdio(path)))?;
-    let migration = context.client(DEADLINE).await?.migrate_key(&args.key, (&name, args.suite), args.overlap).await?;
+    let is_rsa = args.suite == KeySuite::Rsa;
+    let client = context.client(if is_rsa { KEY_DEADLINE } else { DEADLINE }).await?;
+    let work = client.migrate_key(&args.key, (&name, args.suite), args.overlap);
+    let migration = if is_rsa { generation::with_progress(context, &client, &name, work).await } else { work.await }?;
     let document = Document::new(&migration.statement, &migration.signatures);
     let text = format!("{:#}\n", serde_json::json!(document));
     match out {

@@ -1,7 +1,8 @@
 //! `symbolon key`, and the key administration commands: `class`, `ceremony`, `operation` and `catalog`.
 //!
 //! `key` is defined here. Each subcommand has the file of its name, or shares that of its counterpart: `resume` is in [`suspend`],
-//! `undelete` in [`delete`], `refresh` in [`reshare`], `reopen` in [`policy`], and the `verify-` commands in [`migrate`] and [`attest`].
+//! `undelete` in [`delete`], `refresh` in [`reshare`], `reopen` in [`policy`], `wait` and `cancel` in [`generation`],
+//! and the `verify-` commands in [`migrate`] and [`attest`].
 
 mod attest;
 pub(super) mod catalog;
@@ -15,6 +16,7 @@ pub(super) mod deletion_wait;
 mod destroy;
 pub(super) mod earlier;
 mod export_public;
+pub(super) mod generation;
 mod import;
 pub(super) mod json;
 mod list;
@@ -43,6 +45,9 @@ use crate::cli::common::parse;
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Create a key by distributed key generation; no machine ever holds the private key
+    ///
+    /// An RSA key takes seconds to minutes. Its generation goes on if the command is interrupted: repeat the command or
+    /// run `key wait` to wait again, and `key cancel` to end it.
     Create {
         #[command(flatten)]
         key: Create,
@@ -50,9 +55,12 @@ pub(crate) enum Command {
         /// (public-key encryption with age or HPKE)
         #[arg(long, default_value = "sign", value_parser = parse::purpose)]
         purpose: KeyPurpose,
-        /// Algorithm of a signing key: ed25519, ecdsa-p256, ecdsa-secp256k1, bip340 or ed25519-mldsa65. ECDSA is a preview
+        /// Algorithm of a signing key: ed25519, ecdsa-p256, ecdsa-secp256k1, bip340, ed25519-mldsa65 or rsa. ECDSA and
+        /// RSA are previews
         #[arg(long, default_value = "ed25519", value_parser = parse::suite)]
         suite: KeySuite,
+        #[command(flatten)]
+        rsa: generation::RsaOptions,
         /// Exclude the key from backups despite any setting, and from warnings about missing backups
         #[arg(long, conflicts_with = "backup")]
         no_backup: bool,
@@ -86,6 +94,14 @@ pub(crate) enum Command {
     /// first. The previous version's expiry is not inherited: without --expires, the new version never expires. Both cases
     /// print a warning.
     Rotate(rotate::Rotate),
+    /// Wait for the newest version of an RSA key, and show the progress of its generation
+    ///
+    /// After a rotation it also waits until the previous version has stopped signing.
+    Wait(generation::Target),
+    /// Cancel the generation of an RSA key or version
+    ///
+    /// The name of a new key is free again. After a rotation, the current version stays in use.
+    Cancel(generation::Target),
     /// Replace the holders' shares without changing the key
     ///
     /// Old and new shares cannot be combined, so stolen old shares are useless if there are fewer of them than the
@@ -138,18 +154,21 @@ pub(crate) enum Command {
 
 pub(crate) async fn run(context: &Context, command: Command) -> Done {
     match command {
-        Command::Create { key, purpose, suite, no_backup, post_quantum, degraded, deletion } => {
+        Command::Create { key, purpose, suite, rsa, no_backup, post_quantum, degraded, deletion } => {
             let mut options = CreateOptions::default();
             options.no_backup = no_backup;
+            options.rsa_size = rsa.bits;
             options.post_quantum = post_quantum;
             options.deletion = deletion.rules();
             options.allow_degraded = degraded.allow_degraded;
-            create::create(context, key, (purpose, suite), options).await
+            create::create(context, key, (purpose, suite), options, rsa).await
         }
         Command::Import(args) => import::import(context, args).await,
         Command::List(args) => list::list(context, args).await,
         Command::Show { key, version } => show::show(context, &key, version).await,
         Command::Rotate(args) => rotate::rotate(context, args).await,
+        Command::Wait(target) => generation::wait(context, target).await,
+        Command::Cancel(target) => generation::cancel(context, target).await,
         Command::Refresh(args) => reshare::refresh(context, args).await,
         Command::Reshare(args) => reshare::reshare(context, args).await,
         Command::Policy(args) => policy::policy(context, args).await,

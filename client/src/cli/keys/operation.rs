@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use futures::{StreamExt as _, stream};
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use symbolon_client::{Client, KeyOrigin, Name, now_ms};
 use symbolon_protocol::id::{Epoch, KeyVersion};
 use symbolon_protocol::limits;
 use symbolon_protocol::state::records::Trigger;
 use symbolon_protocol::state::view::{OperationPhase, OperationView};
 
-use super::json;
+use super::{generation, json};
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::names::node_names;
 use crate::cli::common::out::Done;
@@ -76,7 +76,7 @@ async fn show(context: &Context, name: &Name) -> Done {
     print(context, &client, &running).await?;
     context.out.line("")?;
     let origin_of =
-        |number| KeyVersion::new(number).map_or(KeyOrigin::Generated, |version| key.view.id.origin_of(version));
+        |number| KeyVersion::new(number).map_or(KeyOrigin::Generated, |version| key.view.origin_of(version));
     let rows = ended.iter().map(|attempt| {
         vec![
             attempt.version.to_string(),
@@ -98,15 +98,23 @@ pub(crate) async fn causes<'a>(
     let deadline = tokio::time::Instant::now() + ORIGIN_LOOKUP;
     let cause = |OperationView { key, version, trigger, .. }: &'a OperationView| async move {
         let is_asked = *trigger == Trigger::Generate && tokio::time::Instant::now() < deadline;
-        let key = if is_asked {
-            tokio::time::timeout_at(deadline, client.peek_key(key)).await.ok().and_then(Result::ok)
+        let words = if is_asked {
+            tokio::time::timeout_at(deadline, generation_words(client, key, *version)).await.ok().flatten()
         } else {
             None
         };
-        json::Cause::new(client, *trigger)
-            .words_for(key.map_or(KeyOrigin::Generated, |key| key.view.id.origin_of(*version)))
+        words.unwrap_or_else(|| json::Cause::new(client, *trigger).words())
     };
     stream::iter(operations).map(cause).buffered(8).collect().await
+}
+
+/// The words for a running import or RSA generation.
+async fn generation_words(client: &Client, name: &Name, version: KeyVersion) -> Option<String> {
+    let key = client.peek_key(name).await.ok()?;
+    Some(match client.rsa_job_of(&key).await.ok()? {
+        Some((_, job)) => format!("generate {} bits ({})", job.size, generation::describe(&job)),
+        None => json::Cause::new(client, Trigger::Generate).words_for(key.view.origin_of(version)),
+    })
 }
 
 async fn print(context: &Context, client: &Client, operations: &[OperationView]) -> Done {
@@ -138,6 +146,16 @@ pub(crate) fn describe(client: &Client, operation: &OperationView) -> String {
     format!("epoch {epoch}, attempt {attempt}: {}{waits}", phase.name())
 }
 
+/// A spinner with a message and the elapsed time, which clears its line when it is dropped.
+pub(super) fn spinner() -> ProgressBar {
+    let bar = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
+    if let Ok(style) = ProgressStyle::with_template("{spinner} {msg}, {elapsed}") {
+        bar.set_style(style);
+    }
+    bar.enable_steady_tick(Duration::from_millis(100));
+    bar
+}
+
 /// Shows how far an operation is to whoever waits for it: a spinner on a terminal, else a line whenever it gets further.
 pub(super) struct Progress<'a> {
     context: &'a Context,
@@ -149,12 +167,8 @@ pub(super) struct Progress<'a> {
 impl<'a> Progress<'a> {
     pub(super) fn new(context: &'a Context, what: String) -> Self {
         let bar = (!context.out.is_json() && stderr().is_terminal()).then(|| {
-            let bar = ProgressBar::new_spinner();
-            if let Ok(style) = ProgressStyle::with_template("{spinner} {msg}, {elapsed}") {
-                bar.set_style(style);
-            }
+            let bar = spinner();
             bar.set_message(what.clone());
-            bar.enable_steady_tick(Duration::from_millis(100));
             bar
         });
         Self { context, what, bar, last: None }
@@ -171,13 +185,5 @@ impl<'a> Progress<'a> {
             None => {}
         }
         self.last = now.or(self.last);
-    }
-}
-
-impl Drop for Progress<'_> {
-    fn drop(&mut self) {
-        if let Some(bar) = &self.bar {
-            bar.finish_and_clear();
-        }
     }
 }

@@ -2,15 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use symbolon_client::{Client, KeyOrigin, KeyPurpose, Name, VerifiedKey};
+use symbolon_client::{Client, KeyOrigin, KeyPurpose, Name, RsaGeneration, VerifiedKey};
 use symbolon_protocol::id::{KeyVersion, NodeId};
+use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::controls::ControlsView;
 use symbolon_protocol::state::records::Trigger;
 use symbolon_protocol::state::view::{Due, VersionView};
 
 use super::controls::{controls, last_use, secrets};
 use super::delete::Summary;
-use super::{earlier, json, operation, schedule};
+use super::{earlier, generation, json, operation, schedule};
 use crate::cli::backup::{self, coverage};
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::keys::{self, kind};
@@ -32,14 +33,16 @@ pub(super) async fn show(context: &Context, name: &Name, version: Option<KeyVers
     }
     let (backup, known) = tokio::join!(coverage::of_key(&client, name), controls(context, &client, &key));
     let exposed = exposed_versions(context, &client, &key).await;
+    let job = client.rsa_job_of(&key).await?;
     if context.out.is_json() {
         let document = &json::Key::new(&client, &key, known.as_ref())
             .with_deletion(deletion.as_ref().map(Summary::json))
             .with_earlier_signing(earlier)
+            .with_generation(&client, job.as_ref())
             .with_exposed(&exposed);
         return context.out.json(&backup::json::With { document, backup });
     }
-    print_key(context, &client, &key, known.as_ref(), deletion.as_ref(), &exposed)?;
+    print_key(context, &client, &key, known.as_ref(), deletion.as_ref(), &exposed, job.as_ref())?;
     earlier.iter().try_for_each(|rule| context.out.line(&earlier::line(rule)))?;
     backup.iter().flat_map(coverage::key_lines).try_for_each(|line| context.out.line(&line))
 }
@@ -63,6 +66,7 @@ fn print_key(
     known: Option<&ControlsView>,
     deletion: Option<&Summary>,
     exposed: &BTreeMap<KeyVersion, Vec<String>>,
+    job: Option<&(KeyVersion, RsaGeneration)>,
 ) -> Done {
     let out = &context.out;
     let view = &key.view;
@@ -114,17 +118,11 @@ fn print_key(
         {
             out.line(&format!("  {bits} bits, SHA-256 of the modulus {}", hex::encode(hash)))?;
         }
-        if view.id.origin_of(version.number) == KeyOrigin::Imported {
-            out.line("  imported: the private key was once whole")?;
-            if let Some(public) = key.verifying_key(version.number) {
-                out.line(&format!("  fingerprint {}", keys::fingerprints(public).0))?;
-            }
-            if version.running.as_ref().is_some_and(|running| running.trigger == Trigger::Generate) {
-                out.line(&format!(
-                    "  the import is unfinished: repeat the import, or run `symbolon key import {} --cancel`",
-                    view.name
-                ))?;
-            }
+        let job = job.filter(|(number, _)| *number == version.number).map(|(_, job)| job);
+        let origin = if job.is_some() { KeyOrigin::Generated } else { view.origin_of(version.number) };
+        print_origin(out, key, version, origin)?;
+        if let Some(job) = job {
+            out.line(&format!("  generating {}: {}", generation::terms(client, job), generation::describe(job)))?;
         }
         let holders = node_names(client, &version.roster).join(", ");
         out.line(&format!("  any {} of {holders}", version.threshold))?;
@@ -143,8 +141,31 @@ fn print_key(
         if let Some(most) = view.policy.uses {
             out.line(&format!("  {} of {most} {} given out", version.uses, rules::counted(purpose)))?;
         }
-        print_shares(out, client, (version, view.id.origin_of(version.number)), key.time_ms)?;
+        print_shares(out, client, (version, origin), key.time_ms)?;
         holders::warn_of(out, client, &view.name, version);
+    }
+    Ok(())
+}
+
+/// Where an imported or RSA version came from.
+fn print_origin(out: &Out, key: &VerifiedKey, version: &VersionView, origin: KeyOrigin) -> Done {
+    // Without a certificate, nothing tells which of the two a later version of an imported RSA key would have been.
+    let is_unknown = version.state == KeyState::Failed && version.number > KeyVersion::FIRST;
+    match key.rsa_generation_threshold(version.number) {
+        Some(threshold) => out.line(&format!("  {}", generation::never_whole(threshold)))?,
+        None if origin == KeyOrigin::Imported && !is_unknown => {
+            out.line("  imported: the private key was once whole")?;
+        }
+        None => return Ok(()),
+    }
+    if let Some(public) = key.verifying_key(version.number) {
+        out.line(&format!("  fingerprint {}", keys::fingerprints(public).0))?;
+    }
+    if version.running.as_ref().is_some_and(|running| running.trigger == Trigger::Generate) {
+        out.line(&format!(
+            "  the import is unfinished: repeat the import, or run `symbolon key import {} --cancel`",
+            key.view.name
+        ))?;
     }
     Ok(())
 }

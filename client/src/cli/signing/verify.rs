@@ -34,7 +34,7 @@ pub(crate) struct GivenKey {
     #[arg(long, value_name = "KEY|FILE")]
     public_key: Option<String>,
     /// Suite of a --public-key that is hexadecimal or raw [default: ed25519]
-    #[arg(long, requires = "public_key", value_parser = parse::any_suite)]
+    #[arg(long, requires = "public_key", value_parser = parse::suite)]
     suite: Option<KeySuite>,
 }
 

@@ -245,7 +245,7 @@ fn split_knowledge(evidence: &Evidence) -> Vec<Option<Finding>> {
             "symbolon key policy KEY --refresh-every 30d",
         ),
         evidence.keys_that(
-            |key| key.in_use().any(|version| key.id.origin_of(version.number) == KeyOrigin::Imported),
+            |key| key.in_use().any(|version| version.origin == KeyOrigin::Imported),
             Status::NeedsEvidence,
             "These keys were imported, so they were once whole. Show that every copy was destroyed, or rotate them.",
         ),

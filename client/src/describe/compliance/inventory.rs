@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use symbolon_protocol::id::{KeyId, KeyVersion, Name, NodeId};
+use symbolon_protocol::kind::KeyOrigin;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::limits::PAGE_ITEMS;
 use symbolon_protocol::purpose::KeyPurpose;
@@ -41,6 +42,9 @@ pub struct Version {
     pub rotate_ms: Option<u64>,
     pub destroy_ms: Option<u64>,
     pub threshold: usize,
+    pub origin: KeyOrigin,
+    /// The threshold at which an RSA version was generated.
+    pub generation_threshold: Option<usize>,
     /// The nodes that have a current share.
     pub holders: BTreeSet<NodeId>,
     /// Whether enough shares of an earlier epoch may remain to be the key.
@@ -104,6 +108,8 @@ impl Version {
             rotate_ms: view.rotate_ms,
             destroy_ms: view.destroy_ms,
             threshold: view.threshold.get(),
+            origin: key.view.origin_of(view.number),
+            generation_threshold: key.rsa_generation_threshold(view.number),
             holders: holders.copied().collect(),
             has_open_epoch: view.shares.as_ref().is_some_and(|shares| !shares.open().is_empty()),
             is_post_quantum: key.is_post_quantum(view.number) && !is_exposed,

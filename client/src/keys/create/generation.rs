@@ -14,17 +14,19 @@ use symbolon_protocol::request::{
     Action, Command, DeletionRules, KeyCeremony, KeyCommand, KeyPolicy, RosterPlan, Suite, VersionSelector,
 };
 use symbolon_protocol::state::view::VersionView;
-use symbolon_protocol::suite::KeySuite;
+use symbolon_protocol::suite::{KeySuite, RsaSize};
 use symbolon_protocol::{kind, limits, payload};
 use symbolon_rpc::convert;
 
 use crate::base::error::Error;
 use crate::keys::create::roster::{self, PlanOptions};
+use crate::keys::create::rsa::{awaits_first_rsa_shares, check_has_size};
 use crate::keys::lifecycle::deletion;
 use crate::keys::shares::failures::{faults, suggest_degraded};
 use crate::keys::shares::reshare::awaited;
 use crate::transport::barrier::Enforcement;
 use crate::transport::call::commit::Committed;
+use crate::transport::call::request::Prepared;
 use crate::transport::client::Client;
 use crate::trust::{Trust, VerifiedKey};
 
@@ -52,6 +54,11 @@ impl NewKey {
     pub fn new(plan: RosterPlan) -> Self {
         Self { plan, tags: BTreeMap::new(), expires_ms: None, policy: KeyPolicy::for_new_key(), ceremony: None }
     }
+
+    pub(super) fn into_action(self, name: &Name) -> Action {
+        let Self { plan, tags, expires_ms, policy, ceremony } = self;
+        Action::CreateKey { name: name.clone(), suite: Suite::Ed25519, plan, tags, expires_ms, policy, ceremony }
+    }
 }
 
 /// Further options of [`Client::create_key_with`].
@@ -67,6 +74,8 @@ pub struct CreateOptions {
     /// Whether every version resists a quantum computer, whatever the cluster's settings. Needs the purpose `encrypt` or `derive`, and
     /// state version 3.
     pub post_quantum: bool,
+    /// The size of an RSA key; by default 3072 bits. A key of another suite has none.
+    pub rsa_size: Option<RsaSize>,
     /// The key that the agent's new key succeeds or accompanies, and whose access it gets. Needs state version 3.
     #[doc(hidden)]
     pub parent: Option<KeyId>,
@@ -82,6 +91,8 @@ pub struct RotateOptions {
     pub allow_degraded: bool,
     /// As [`CreateOptions::post_quantum`], for the new version and every later one.
     pub post_quantum: bool,
+    /// The size of an RSA key's new version; by default the smallest that is no weaker than the current version.
+    pub rsa_size: Option<RsaSize>,
 }
 
 /// What kind of key to make: a [`KeyPurpose`], or the [`KeySuite`] of a signing key.
@@ -187,12 +198,13 @@ impl Client {
         self.create_key_for(name, KeyPurpose::Sign, key).await
     }
 
-    /// Like [`Client::create_key`], for any purpose or suite.
+    /// Like [`Client::create_key`], for any purpose or suite. An RSA key takes seconds to minutes, and its generation
+    /// goes on after the deadline: see [`Client::begin_rsa_key`].
     ///
     /// # Errors
     /// As [`Client::create_key`].
     pub async fn create_key_for(&self, name: &Name, kind: impl Into<KeyKind>, key: NewKey) -> Result<Created, Error> {
-        self.create(name, kind.into(), key, CreateOptions::default()).await
+        self.create_key_with(name, kind, key, CreateOptions::default()).await
     }
 
     /// Like [`Client::create_key_for`], with further options.
@@ -206,8 +218,15 @@ impl Client {
         key: NewKey,
         options: CreateOptions,
     ) -> Result<Created, Error> {
+        let kind = kind.into();
+        if kind.0.suite() == KeySuite::Rsa || options.rsa_size.is_some() {
+            check_has_size(kind.0.suite())?;
+            let started = Instant::now();
+            let pending = Box::pin(self.begin_rsa_key(name, key, options)).await?;
+            return Box::pin(self.finish_rsa(name, pending, started)).await;
+        }
         let degraded = if options.allow_degraded { Some(self.for_generation(&key.plan, None).await?) } else { None };
-        degraded.as_ref().unwrap_or(self).create(name, kind.into(), key, options).await
+        degraded.as_ref().unwrap_or(self).create(name, kind, key, options).await
     }
 
     async fn create(
@@ -218,11 +237,8 @@ impl Client {
         CreateOptions { deletion: rules, no_backup, parent, post_quantum, .. }: CreateOptions,
     ) -> Result<Created, Error> {
         let started = Instant::now();
-        let NewKey { plan, tags, expires_ms, policy, ceremony } = key;
-        let name_of = name.clone();
-        let suite = Suite::Ed25519;
-        let may_degrade = ceremony.is_none();
-        let action = Action::CreateKey { name: name_of, suite, plan, tags, expires_ms, policy, ceremony };
+        let may_degrade = key.ceremony.is_none();
+        let action = key.into_action(name);
         let command = if rules == DeletionRules::default() && !no_backup && parent.is_none() && !post_quantum {
             kind.create_command(action)
         } else {
@@ -237,10 +253,8 @@ impl Client {
             }
             .into()
         };
-        let prepared = self.prepare_as(payload::RAW, command, None, VersionSelector::Active, Vec::new())?;
-        let no_id = || Error::new(ErrorCode::Internal, "the request creates no key");
+        let (prepared, new_key) = self.prepare_creation(command)?;
         let id = prepared.id;
-        let new_key = prepared.new_key.ok_or_else(no_id)?;
         let committed = match self.commit_version(prepared, new_key, name).await {
             Err(error) if error.code() == ErrorCode::AlreadyExists => Err(self.suggest_undelete(name, error).await),
             committed if may_degrade => committed.map_err(suggest_degraded),
@@ -251,12 +265,20 @@ impl Client {
         created.map(|(key, version)| Created { key, version, request_id: id, enforcement: None })
     }
 
+    /// Signs a request that creates a key, and returns it with that key's id.
+    pub(super) fn prepare_creation(&self, command: Command) -> Result<(Prepared, KeyId), Error> {
+        let prepared = self.prepare_as(payload::RAW, command, None, VersionSelector::Active, Vec::new())?;
+        let id = prepared.new_key.ok_or_else(|| Error::new(ErrorCode::Internal, "the request creates no key"))?;
+        Ok((prepared, id))
+    }
+
     /// Creates a new version of a key. Once it is certified, the previous version still verifies but no longer signs.
+    /// For an RSA key, see also [`Client::begin_rsa_rotation`].
     ///
     /// # Errors
     /// As [`Client::create_key`], and `wrong_state`.
     pub async fn rotate_key(&self, name: &Name, plan: RosterPlan, expires_ms: Option<u64>) -> Result<Created, Error> {
-        self.rotate(name, plan, RotateOptions { expires_ms, ..RotateOptions::default() }).await
+        self.rotate_key_with(name, plan, RotateOptions { expires_ms, ..RotateOptions::default() }).await
     }
 
     /// Like [`Client::rotate_key`], with further options.
@@ -269,15 +291,26 @@ impl Client {
         plan: RosterPlan,
         options: RotateOptions,
     ) -> Result<Created, Error> {
+        let started = Instant::now();
+        let key = self.show_key(name).await?;
+        if key.suite() == KeySuite::Rsa || options.rsa_size.is_some() {
+            let pending = Box::pin(self.begin_rotation_of(&key, plan, options)).await?;
+            return Box::pin(self.finish_rsa(name, pending, started)).await;
+        }
         let degraded = if options.allow_degraded { Some(self.for_generation(&plan, None).await?) } else { None };
-        degraded.as_ref().unwrap_or(self).rotate(name, plan, options).await
+        degraded.as_ref().unwrap_or(self).rotate(&key, plan, options, started).await
     }
 
-    async fn rotate(&self, name: &Name, plan: RosterPlan, options: RotateOptions) -> Result<Created, Error> {
-        let started = Instant::now();
-        let shown = self.show_key(name).await?;
+    async fn rotate(
+        &self,
+        shown: &VerifiedKey,
+        plan: RosterPlan,
+        options: RotateOptions,
+        started: Instant,
+    ) -> Result<Created, Error> {
+        let name = &shown.view.name;
         deletion::check_rotatable(&shown.view)?;
-        let key = Trust::certified_id(&shown)?;
+        let key = Trust::certified_id(shown)?;
         let action = Action::RotateKey { plan, expires_ms: options.expires_ms };
         let command: Command =
             if options.post_quantum { KeyCommand::RotatePostQuantum(action).into() } else { action.into() };
@@ -332,21 +365,25 @@ impl Client {
         name: &Name,
         (key, version): (KeyId, KeyVersion),
         mut seen: Option<VerifiedKey>,
-        (request, started): (Option<RequestId>, Instant),
+        (request, mut started): (Option<RequestId>, Instant),
     ) -> Result<VerifiedKey, Error> {
         let failed = |error| request.into_iter().fold(error, Error::of_request);
         let unfinished = |error| request.into_iter().fold(failed(error), Error::after_commit);
         let mut pause = Duration::ZERO;
+        let mut hint = "it may still be completed: check with `symbolon key show`".to_owned();
         loop {
-            if let Some(found) = seen.filter(|found| found.view.id == key)
-                && is_certified(&found, version, self.trust()).map_err(failed)?
-            {
-                return Ok(found);
+            if let Some(found) = seen.filter(|found| found.view.id == key) {
+                if is_certified(&found, version, self.trust()).map_err(failed)? {
+                    return Ok(found);
+                }
+                if found.view.version(version).is_some_and(|shown| awaits_first_rsa_shares(&found, shown)) {
+                    hint = format!("it is still being made: `symbolon key wait {name}` waits for it");
+                    started = if self.outlasts_generations() { Instant::now() } else { started };
+                }
             }
             let left = self.deadline().saturating_sub(started.elapsed());
             if left.is_zero() {
                 let message = format!("version {version} of key `{name}` is not certified yet");
-                let hint = "it may still be completed: check with `symbolon key show`";
                 let error = Error::new(ErrorCode::DeadlineExceeded, message).with_hint(hint);
                 return Err(unfinished(self.explain_staged(name, error).await));
             }
@@ -398,6 +435,7 @@ pub(crate) fn is_certified(key: &VerifiedKey, version: KeyVersion, trust: &Trust
 fn generation_failed(name: &Name, version: &VersionView, trust: &Trust) -> Refusal {
     let names = |nodes: &[NodeId]| nodes.iter().map(|node| trust.node_name(*node)).collect::<Vec<_>>();
     let (attempts, culprits) = faults(version.attempts.iter(), names);
-    let message = format!("no version {} of key `{name}` was generated ({attempts})", version.number);
+    let cause = if attempts.is_empty() { "it was cancelled" } else { &attempts };
+    let message = format!("no version {} of key `{name}` was generated ({cause})", version.number);
     convert::bounded(Refusal::new(ErrorCode::GenerationFailed, message).with("culprits", Detail::List(culprits)))
 }

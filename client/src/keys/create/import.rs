@@ -28,11 +28,12 @@ use symbolon_protocol::kind::KeyOrigin;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::payload;
-use symbolon_protocol::request::{Action, Command, ImportCommand, MessageDigest, RosterPlan, Suite, VersionSelector};
+use symbolon_protocol::request::{Action, Command, ImportCommand, MessageDigest, RosterPlan, VersionSelector};
 use symbolon_protocol::state::degraded;
 use symbolon_protocol::state::proposals::ProposalState;
 use symbolon_protocol::state::records::Trigger;
 use symbolon_protocol::state::view::VersionView;
+use symbolon_protocol::suite::{KeySuite, RsaSize};
 use symbolon_protocol::wire::encode;
 use tokio::time::{sleep, timeout};
 
@@ -127,8 +128,8 @@ impl Client {
         self.run_import(name, &terms, (&client, command, None)).await
     }
 
-    /// Rotates an RSA key: imports another private key as its next version. It needs the setting `key-import`, and the rights
-    /// `import key` and `rotate key`. Like [`Client::import_key`], the same call resumes.
+    /// Rotates an RSA key that was imported: imports another private key as its next version. It needs the setting
+    /// `key-import`, and the rights `import key` and `rotate key`. Like [`Client::import_key`], the same call resumes.
     ///
     /// No barrier confirms that the earlier version has stopped signing. A holder that is cut off stops when its lease ends.
     ///
@@ -139,14 +140,15 @@ impl Client {
         name: &Name,
         private: &PrivateKey,
         plan: RosterPlan,
-        RotateOptions { expires_ms, allow_degraded, post_quantum, .. }: RotateOptions,
+        RotateOptions { expires_ms, allow_degraded, post_quantum, rsa_size, .. }: RotateOptions,
     ) -> Result<Imported, Error> {
         let key = self.show_key(name).await?;
-        if post_quantum || key.suite().is_generated() || key.suite() != private.public_key().suite() {
+        refuse_size(rsa_size)?;
+        if post_quantum || key.suite() != KeySuite::Rsa || key.suite() != private.public_key().suite() {
             let has = key.suite();
             let given = private.public_key().suite();
             let message = format!("key `{name}` has suite {has}, and the file {given}: only RSA keys rotate by import");
-            let first = if has.is_generated() { "rotate it without a file" } else { "give an RSA key" };
+            let first = if has == KeySuite::Rsa { "give an RSA key" } else { "rotate it without a file" };
             let hint = format!("{first}, or import the file under another name");
             return Err(Error::new(ErrorCode::InvalidArgument, message).with_hint(hint));
         }
@@ -212,21 +214,22 @@ impl Client {
         &self,
         name: &Name,
         private: &'a PrivateKey,
-        NewKey { plan, tags, expires_ms, policy, ceremony }: NewKey,
-        CreateOptions { deletion: rules, no_backup, post_quantum, parent, .. }: CreateOptions,
+        key: NewKey,
+        CreateOptions { deletion: rules, no_backup, post_quantum, parent, rsa_size, .. }: CreateOptions,
     ) -> Result<(Terms<'a>, ImportCommand), Error> {
+        refuse_size(rsa_size)?;
         if post_quantum || parent.is_some() {
             return Err(Error::new(
                 ErrorCode::InvalidArgument,
                 "an imported key is not post-quantum, and has no parent",
             ));
         }
-        let options = [encode(&expires_ms.is_some()), encode(&tags), encode(&policy), encode(&(rules, no_backup))];
-        let terms = Terms::new(self, private, &plan, &options)?;
+        let NewKey { plan, tags, expires_ms, policy, .. } = &key;
+        let options = [encode(&expires_ms.is_some()), encode(tags), encode(policy), encode(&(rules, no_backup))];
+        let terms = Terms::new(self, private, plan, &options)?;
         let public_key = private.public_key().clone();
         let token = terms.token;
-        let action =
-            Action::CreateKey { name: name.clone(), suite: Suite::Ed25519, plan, tags, expires_ms, policy, ceremony };
+        let action = key.into_action(name);
         Ok((terms, ImportCommand::Begin { public_key, token, rules, no_backup, action }))
     }
 
@@ -394,6 +397,10 @@ impl Client {
     }
 }
 
+fn refuse_size(size: Option<RsaSize>) -> Result<(), Error> {
+    size.map_or(Ok(()), |_| Err(Error::new(ErrorCode::InvalidArgument, "an imported key has the size of its file")))
+}
+
 /// A version that waits for its backup is pending too, and may be in a refresh.
 fn waits_for_shares(version: &VersionView) -> bool {
     version.running.as_ref().is_some_and(|running| running.trigger == Trigger::Generate)
@@ -405,7 +412,7 @@ mod tests {
     use symbolon_protocol::id::{ClusterId, OperationId};
     use symbolon_protocol::identity::Identity;
     use symbolon_protocol::internal::import::WholeKey;
-    use symbolon_protocol::suite::KeySuite;
+    use symbolon_protocol::request::Suite;
 
     use super::*;
 

@@ -12,7 +12,7 @@ use symbolon_protocol::suite::{KeySuite, migration};
 use crate::base::clock::{millis, now_ms};
 use crate::base::error::Error;
 use crate::keys::catalog::EntryChange;
-use crate::keys::create::generation::NewKey;
+use crate::keys::create::generation::{CreateOptions, NewKey};
 use crate::keys::create::roster::PlanOptions;
 use crate::transport::client::Client;
 use crate::trust::VerifiedKey;
@@ -38,7 +38,7 @@ impl Client {
     /// one is scheduled to be suspended `overlap` after the successor's creation.
     ///
     /// This takes the rights to create the successor, and to rotate and sign with both keys. After an error, such as
-    /// `approval_needed`, the same call resumes.
+    /// `approval_needed`, the same call resumes. An RSA successor has 3072 bits.
     ///
     /// # Errors
     /// `invalid_argument` if the suite is the key's own or does not fit its payload rule; `already_exists` if another key has the
@@ -123,7 +123,13 @@ impl Client {
         let is_backed_up =
             self.backups_of(&old.view.name).await?.keys.iter().any(|key| key.inclusion.is_effective(old.time_ms));
         let backed_up = if is_backed_up { Some(self.with_backup().await?.0) } else { None };
-        Ok(backed_up.as_ref().unwrap_or(self).create_key_for(name, suite, key).await?.key)
+        let client = backed_up.as_ref().unwrap_or(self);
+        if suite == KeySuite::Rsa
+            && let Some(version) = Box::pin(client.resumable_rsa_key(name, &key, CreateOptions::default())).await?
+        {
+            return Box::pin(self.await_version(name, version)).await;
+        }
+        Ok(client.create_key_for(name, suite, key).await?.key)
     }
 }
 

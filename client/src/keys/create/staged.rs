@@ -75,6 +75,13 @@ impl Client {
         self.staged_version(key.view.id).await.ok()?
     }
 
+    /// Waits until a version of the key is staged, and its backup needs somebody's approval. `None` once that is ruled
+    /// out, or if this client cannot tell.
+    pub(super) async fn await_blocked_backup(&self, name: &Name, key: KeyId) -> Option<Error> {
+        let version = self.await_staging(key).await?;
+        Some(needs_approval(name, version, &self.await_promotion(key).await.err()?))
+    }
+
     /// `None` if this client cannot tell, as below state version 3.
     async fn await_staging(&self, key: KeyId) -> Option<KeyVersion> {
         loop {

@@ -47,6 +47,8 @@ const UNCONFIRMED: &[(Freshness, &[&str])] = &[
     (Freshness::Any, &["show key"]),
     // Data that the client verifies, by signatures or digests.
     (Freshness::Any, &["list members", "show blame", "show access change", "attest key", "show ceremony"]),
+    // The progress of a job, and the report of a barrier, which the client verifies.
+    (Freshness::Any, &["show key generation"]),
     (Freshness::Any, &["read import key", "deliver imported share", "read restore key", "stage restored shares"]),
     (
         Freshness::Any,

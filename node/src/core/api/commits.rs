@@ -12,7 +12,9 @@ use symbolon_protocol::generate::FaultKind;
 use symbolon_protocol::id::{KeyId, KeyVersion, NodeId};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::outcome::Outcome;
-use symbolon_protocol::request::{Action, AsCommand as _, Command, Path, RequestBody, SignedRequest, VerifiedRequest};
+use symbolon_protocol::request::{
+    Action, AsCommand as _, Command, KeyCommand, Path, RequestBody, SignedRequest, VerifiedRequest,
+};
 use symbolon_protocol::schema::replicated as schema;
 use symbolon_protocol::state::degraded;
 use symbolon_protocol::state::view::{self, KeyView, VersionView};
@@ -34,6 +36,13 @@ use crate::store::Store as _;
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a client waits for a DKG, retries included, before it is told that the DKG is still running.
 const DKG_TIMEOUT: Duration = Duration::from_secs(50);
+
+/// Whether the reply to a command that began a version waits for it. An approver did not request the key, an importer
+/// has yet to deal its shares, and an RSA generation takes longer than a request is valid.
+fn waits_for_version(command: &Command) -> bool {
+    let is_job = matches!(command, Command::Key(KeyCommand::CreateRsa { .. } | KeyCommand::RotateRsa { .. }));
+    command.proposal().is_none() && !is_job && !matches!(command, Command::Import(_))
+}
 
 /// Proposes requests, and waits until their effects are complete.
 pub(crate) struct Committer<P: Platform> {
@@ -145,10 +154,7 @@ impl<P: Platform> Committer<P> {
     ) -> Result<CommitReply, Refusal> {
         let action = &body.action;
         let key = match &outcome {
-            // An approver did not request the key, and does not wait for it. An importer has yet to deal its shares.
-            Outcome::Generating { key, version }
-                if action.proposal().is_none() && !matches!(action, Command::Import(_)) =>
-            {
+            Outcome::Generating { key, version } if waits_for_version(action) => {
                 Some(self.await_certificate(*key, *version).await?)
             }
             _ => None,

@@ -30,7 +30,7 @@ use symbolon_protocol::wire::encode;
 use super::admission::{Admission, Admitted, Freshness, Read, marked_stale};
 use super::backups::BackupQueries;
 use crate::core::audit::{Audit, AuditQueries, UsageSearch, UsageTrimmer};
-use crate::core::consensus::{Consensus, Replica};
+use crate::core::consensus::{Barriers, Consensus, Replica};
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::dealing::Dealing;
 use crate::core::dealing::attempts::Attempts;
@@ -52,6 +52,7 @@ pub(crate) type Page<T> = (u64, Vec<T>, Option<String>);
 pub(crate) struct Reads<P: Platform> {
     cx: Arc<NodeContext<P>>,
     replica: Arc<Replica<P>>,
+    barriers: Arc<Barriers<P>>,
     evaluations: Arc<Evaluations<P>>,
     attempts: Arc<Attempts<P>>,
     imports: Arc<Imports<P>>,
@@ -80,6 +81,7 @@ impl<P: Platform> Reads<P> {
         Self {
             cx: Arc::clone(&consensus.cx),
             replica: Arc::clone(&consensus.replica),
+            barriers: Arc::clone(&consensus.barriers),
             evaluations: Arc::clone(&holder.evaluations),
             attempts: Arc::clone(&dealing.attempts),
             imports: Arc::clone(&dealing.imports),
@@ -283,7 +285,9 @@ impl<P: Platform> Reads<P> {
             }
             &Command::Key(KeyCommand::ShowGeneration(version)) => {
                 let key = query.request.body().key.ok_or_else(wrong_call)?;
-                Ok(encode(&self.attempts.rsa_generation(&key, version).or_stop(&self.cx)?))
+                let job = self.attempts.rsa_generation(&key, version).or_stop(&self.cx)?;
+                let barrier = Box::pin(self.barriers.confirm_activation(&key, version)).await.or_stop(&self.cx)?;
+                Ok(encode(&(job, barrier)))
             }
             Command::Key(KeyCommand::Attest { version, challenge }) => {
                 self.attest(&query.request.body().key.ok_or_else(wrong_call)?, *version, challenge).await

@@ -12,7 +12,7 @@ use symbolon_protocol::backup::snapshot::Origin;
 use symbolon_protocol::fresh::{
     Barrier, Enforced, Holders, Placed, Progress, Report, SignedPosition, holders_of_change, holders_of_rotation,
 };
-use symbolon_protocol::id::NodeId;
+use symbolon_protocol::id::{KeyId, KeyVersion, NodeId};
 use symbolon_protocol::internal::backup::Backlog;
 use symbolon_protocol::internal::{Confirmation, enabled_settings};
 use symbolon_protocol::limits;
@@ -22,7 +22,8 @@ use symbolon_protocol::request::{Action, AsCommand as _, Command, Setting, Signe
 use symbolon_protocol::schema::replicated;
 use symbolon_protocol::state::links;
 use symbolon_protocol::state::proposals::ProposalRecord;
-use symbolon_protocol::state::view::KeyView;
+use symbolon_protocol::state::records::KeyRecord;
+use symbolon_protocol::state::view::{self, KeyView};
 use symbolon_protocol::table::{StoreFault, read};
 
 use super::lease::{EarlyWithdrawal, LeaseKeeper, PositionTrust};
@@ -42,10 +43,18 @@ const REACHABILITY_INTERVAL: Duration = Duration::from_millis(250);
 struct Scope {
     /// The entry that withdraws the permission.
     entry: Placed,
-    /// For a rotation, the entry of the request, which precedes the activation of the new version.
+    /// For the reply to a rotation, the entry of its request, which precedes the activation of the new version.
     began: Option<Placed>,
+    /// Whether the entry activates a version, which may be staged until a later one.
+    activates: bool,
     /// The affected holders, each with its staleness bound in milliseconds.
     holders: Holders,
+}
+
+impl Scope {
+    fn at(entry: Placed, holders: Holders) -> Self {
+        Self { entry, began: None, activates: false, holders }
+    }
 }
 
 /// The reply to a committed request.
@@ -114,19 +123,35 @@ impl<P: Platform> Barriers<P> {
         let proposed = self.proposed(command)?;
         let scope = match Confirmation::of(command, proposed.as_ref(), &committed.outcome) {
             Confirmation::Majority => return self.prove(entry).await,
-            Confirmation::Voters => Some(Scope { entry, began: None, holders: Holders::new() }),
+            Confirmation::Voters => Some(Scope::at(entry, Holders::new())),
             Confirmation::Holders if matches!(command.as_action(), Some(Action::RotateKey { .. })) => {
                 self.scope_of_rotation(entry, committed)?
             }
             Confirmation::Holders => {
                 let holders = self.holders(proposed.as_ref().unwrap_or(command), &committed.outcome).await?;
-                holders.map(|holders| Scope { entry, began: None, holders })
+                holders.map(|holders| Scope::at(entry, holders))
             }
         };
         match scope {
             Some(scope) => self.enforce(&scope).await,
             None => Ok(Report::unenforced(entry.index)),
         }
+    }
+
+    /// Waits until the versions that a version replaced have stopped signing, as far as possible, and reports how far.
+    /// `None` if it has replaced none yet.
+    pub(crate) async fn confirm_activation(
+        self: &Arc<Self>,
+        key: &KeyId,
+        version: KeyVersion,
+    ) -> Result<Option<Report>, StoreFault> {
+        let Some(record) = read::<KeyRecord>(&self.cx.tables(), &replicated::key_record(key))? else { return Ok(None) };
+        if version == KeyVersion::FIRST || record.current < Some(version) {
+            return Ok(None);
+        }
+        let view = view::key_view(&self.cx.tables(), record, self.cx.now_ms())?;
+        let Some(scope) = self.scope_of_activation(&view, version)? else { return Ok(None) };
+        self.enforce(&scope).await.map(Some)
     }
 
     /// Proves that a majority has applied an entry, without waiting for leases to end as a barrier does.
@@ -146,7 +171,7 @@ impl<P: Platform> Barriers<P> {
     async fn enforce(self: &Arc<Self>, scope: &Scope) -> Result<Report, StoreFault> {
         let barrier = self.barrier(scope)?;
         let mut enforced = self.collect(&barrier).await?;
-        if scope.began.is_some() {
+        if scope.activates {
             enforced = enforced.min(self.enforce_promotion(scope).await?);
         }
         // Signing the link of a membership change passes the barrier, but proves no other entry.
@@ -216,11 +241,16 @@ impl<P: Platform> Barriers<P> {
         let (Some(key), Outcome::Generating { version, .. }) = (&committed.key, &committed.outcome) else {
             return Ok(None);
         };
-        let certificate = key.version(*version).and_then(|made| made.certificate.as_ref());
+        Ok(self.scope_of_activation(key, *version)?.map(|scope| Scope { began: Some(began), ..scope }))
+    }
+
+    fn scope_of_activation(&self, key: &KeyView, version: KeyVersion) -> Result<Option<Scope>, StoreFault> {
+        let certificate = key.version(version).and_then(|made| made.certificate.as_ref());
         let Some(activation) = certificate.map(|certificate| &certificate.activation) else { return Ok(None) };
-        let entry = Placed { index: activation.head.index, time_ms: 0, writes: activation.writes, ..began };
-        let holders = holders_of_rotation(&self.cx.tables(), &key.id, *version, |node| self.applied_by(node))?;
-        Ok(Some(Scope { entry, began: Some(began), holders }))
+        let entry =
+            Placed { request: activation.entry, index: activation.head.index, time_ms: 0, writes: activation.writes };
+        let holders = holders_of_rotation(&self.cx.tables(), &key.id, version, |node| self.applied_by(node))?;
+        Ok(Some(Scope { activates: true, ..Scope::at(entry, holders) }))
     }
 
     /// Runs a second barrier if a rotation's new version may have been staged. Its predecessors then stop only at its

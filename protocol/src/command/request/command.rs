@@ -366,8 +366,9 @@ impl Outcome {
     #[must_use]
     pub fn needs_barrier(&self, command: &Command) -> bool {
         let is_deferred = matches!(self, Self::Waiting { .. } | Self::Dropped { .. });
-        // An imported version replaces the current one only later, when its shares are dealt.
-        let action = command.as_action().filter(|_| !matches!(command, Command::Import(_)));
+        // An imported or queued version replaces the current one only later, when it has its shares.
+        let is_later = matches!(command, Command::Import(_) | Command::Key(KeyCommand::RotateRsa { .. }));
+        let action = command.as_action().filter(|_| !is_later);
         action.map_or_else(|| command.takes_away() && !is_deferred, |action| self.takes_away(action))
     }
 }

@@ -227,9 +227,9 @@ impl Area for KeyCommand {
             | Self::CreateWithSuite { .. }
             | Self::CreateWithRules { .. }
             | Self::CreateRsa { .. } => row("create key", Ordered, About::KeyName, Neutral, KEY_ADMIN),
-            Self::RotatePostQuantum(_) | Self::RotateRsa { .. } => {
-                row(ROTATE, Ordered, About::KeyId, Withdraws, KEY_ADMIN)
-            }
+            Self::RotatePostQuantum(_) => row(ROTATE, Ordered, About::KeyId, Withdraws, KEY_ADMIN),
+            // It only queues a job. `ShowGeneration` takes the barrier of the activation.
+            Self::RotateRsa { .. } => row(ROTATE, Ordered, About::KeyId, Neutral, KEY_ADMIN),
             Self::CancelGeneration(_) => {
                 row("cancel key generation", Ordered, About::KeyId, Neutral, KEY_ADMIN).decided_as("revoke key")
             }

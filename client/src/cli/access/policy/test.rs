@@ -266,7 +266,7 @@ fn key(name: Name, what: &What) -> Done<(Name, KeyFacts)> {
         return wrong(format!("key `{name}` has purpose `{purpose}`, so it signs nothing"));
     }
     let facts = KeyFacts { tags, threshold, state: Some(state), class, signs, ..KeyFacts::missing(name.clone()) };
-    let suite = what.suite.as_deref().map(parse::any_suite).transpose().or_else(wrong)?;
+    let suite = what.suite.as_deref().map(parse::suite).transpose().or_else(wrong)?;
     let origin = if what.imported { KeyOrigin::Imported } else { KeyOrigin::Generated };
     Ok((name, facts.for_purpose(purpose).with_suite(suite.unwrap_or_default()).with_origin(origin)))
 }

@@ -58,17 +58,21 @@ fn key_version(key: &Key, version: &Version) -> Value {
         "expirationDate": version.expires_ms.map(rfc3339),
         "securedBy": {"mechanism": format!("{} of {} shares", version.threshold, version.holders.len())},
     });
+    let mut facts = vec![
+        json!({"name": "symbolon:purpose", "value": key.purpose().name()}),
+        json!({"name": "symbolon:state", "value": version.state.name()}),
+        json!({"name": "symbolon:origin", "value": version.origin.name()}),
+    ];
+    if let Some(threshold) = version.generation_threshold {
+        facts.push(json!({"name": "symbolon:generation-threshold", "value": threshold.to_string()}));
+    }
     json!({
         "type": "cryptographic-asset",
         "bom-ref": format!("key/{}/{}", key.id, version.number),
         "name": key.name.as_str(),
         "version": version.number.to_string(),
         "cryptoProperties": {"assetType": "related-crypto-material", "relatedCryptoMaterialProperties": without_nulls(properties)},
-        "properties": [
-            {"name": "symbolon:purpose", "value": key.purpose().name()},
-            {"name": "symbolon:state", "value": version.state.name()},
-            {"name": "symbolon:origin", "value": key.id.origin_of(version.number).name()},
-        ],
+        "properties": facts,
     })
 }
 

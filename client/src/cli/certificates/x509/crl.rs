@@ -92,7 +92,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     });
     let authority = own_certificate(&issuer, &args.issuer, &certificates)?.tbs_certificate();
     check_crl_issuer(authority).map_err(|problem| invalid(&args.issuer, problem))?;
-    let is_imported = issuer.key.view.id.origin_of(issuer.version) == KeyOrigin::Imported;
+    let is_imported = issuer.key.view.origin_of(issuer.version) == KeyOrigin::Imported;
     for serial in &args.serials {
         let warning = serial.check(is_imported).map_err(|problem| invalid("--serial", problem))?;
         warning.iter().for_each(|warning| context.out.warn(warning));

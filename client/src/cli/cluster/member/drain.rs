@@ -166,6 +166,15 @@ impl Drain<'_> {
         for key in keys::all(&self.client.with_confirmed_lists(), &BTreeMap::new(), None).await? {
             let name = &key.view.name;
             let purpose = key.purpose();
+            if stays
+                && let Some((version, job)) = self.client.rsa_job_of(&key).await?
+                && job.generators.contains(&holder)
+            {
+                let node = self.client.node_name(holder);
+                let message = format!("{node} is needed to generate version {version} of RSA key `{name}`");
+                let hint = format!("run `symbolon key wait {name}` or `symbolon key cancel {name}`, and repeat this");
+                return Err(Error::new(ErrorCode::StillNeeded, message).with_hint(hint).into());
+            }
             for version in &key.view.versions {
                 // A signing version that was revoked before its deletion is not moved.
                 let is_kept = moves_deleted

@@ -6,7 +6,7 @@ use symbolon_client::deletion::DeletionRules;
 use symbolon_client::names::{COMPANION_TAG, companion_name};
 use symbolon_client::settings::Setting;
 use symbolon_client::{
-    ClassRules, CreateOptions, EarlierSigning, KeyClass, KeyPolicy, KeyPurpose, KeySuite, Name, PlanOptions,
+    ClassRules, CreateOptions, EarlierSigning, KeyClass, KeyPolicy, KeyPurpose, KeySuite, Name, PlanOptions, RsaSize,
 };
 use symbolon_protocol::backup::custodian::Custody;
 use symbolon_protocol::date::DAY_MS;
@@ -30,6 +30,8 @@ use crate::cli::keys::rules::PolicyOptions;
 
 /// The waiting time of a new key in edition 1.
 pub(super) const DELETION_WAIT_MS: u64 = 7 * DAY_MS;
+
+const NO_SIZE: &str = "only an RSA key has a size";
 
 #[derive(Default)]
 pub(super) struct KeySteps {
@@ -182,12 +184,14 @@ impl Planner<'_> {
         options.deletion = deletion(stated, place, by_default)?;
         options.no_backup = !backup;
         options.post_quantum = is_post_quantum;
+        options.rsa_size = rsa_size(stated, place, kind)?;
         let custody = backup.then(|| self.custodians(place)).transpose()?;
         let earlier = earlier(stated, place, purpose, None)?;
 
         let section = file::Key {
             purpose: Some(purpose.to_string()),
             suite: (!purpose.protects_data()).then(|| kind.suite().to_string()),
+            bits: options.rsa_size.map(RsaSize::bits),
             threshold: stated.threshold,
             holders: stated.holders,
             post_quantum: is_post_quantum.then_some(true),
@@ -222,6 +226,15 @@ impl Planner<'_> {
 
     fn change(&mut self, key: &KeyConfiguration, stated: &file::Key, place: &Place) -> Checked<()> {
         check_fixed(key, stated, place)?;
+        match (stated.bits, self.cluster.rsa_bits.get(&key.name)) {
+            (Some(_), _) if key.id.suite() != KeySuite::Rsa => return place.at("bits").refuse(NO_SIZE),
+            (Some(stated), Some(&bits)) if stated != bits => {
+                return place
+                    .at("bits")
+                    .refuse(format!("the key has {bits}; `symbolon key rotate --bits` changes that"));
+            }
+            _ => {}
+        }
         let purpose = key.id.purpose();
         let policy = self.policy(stated, place, key.id.kind(), Some(&key.policy))?;
         let deletion = deletion(stated, place, key.deletion)?;
@@ -280,6 +293,19 @@ fn kind(name: &Name, stated: &file::Key, place: &Place) -> Checked<KeyKind> {
     }
 }
 
+/// The size of a new key, if it is RSA.
+fn rsa_size(stated: &file::Key, place: &Place, kind: KeyKind) -> Checked<Option<RsaSize>> {
+    let place = place.at("bits");
+    match (kind.suite(), stated.bits) {
+        (KeySuite::Rsa, None) => Ok(Some(RsaSize::default())),
+        (KeySuite::Rsa, Some(bits)) => {
+            RsaSize::from_bits(bits.into()).map(Some).map_err(|refusal| place.problem(refusal.message))
+        }
+        (_, None) => Ok(None),
+        (_, Some(_)) => place.refuse(NO_SIZE),
+    }
+}
+
 /// Refuses a key that differs in what `apply` never changes.
 fn check_fixed(key: &KeyConfiguration, stated: &file::Key, place: &Place) -> Checked<()> {
     const NEVER: &str = "that never changes";
@@ -292,7 +318,7 @@ fn check_fixed(key: &KeyConfiguration, stated: &file::Key, place: &Place) -> Che
         _ => Ok(()),
     };
     let purpose = place.parse("purpose", stated.purpose.as_ref(), parse::purpose)?;
-    let suite = place.parse("suite", stated.suite.as_ref(), parse::any_suite)?;
+    let suite = place.parse("suite", stated.suite.as_ref(), parse::suite)?;
     let tags = |tags: &BTreeMap<String, String>| format!("{tags:?}");
     same("id", stated.id.as_deref().map(str::to_ascii_lowercase), key.id.to_string(), "it is another key")?;
     same("purpose", purpose.map(|purpose| purpose.to_string()), key.id.purpose().to_string(), NEVER)?;

@@ -128,10 +128,24 @@ impl Rehearsal<'_> {
     fn create(&mut self, NewKey { name, kind, holders, tags, policy, custody, earlier, .. }: &NewKey) {
         let members = &self.cluster.membership.members;
         let reachable = &self.circumstances.reachable;
-        let plan = match roster::plan(name, members, holders, reachable) {
+        let mut plan = match roster::plan(name, members, holders, reachable) {
             Ok(plan) => plan,
             Err(refusal) => return self.refuse(refusal),
         };
+        if kind.suite() == symbolon_client::KeySuite::Rsa {
+            if self.cluster.state_version < symbolon_client::STATE_VERSION_5 {
+                let obstacle = format!("RSA key `{name}` needs state version 5: run `symbolon cluster upgrade --to 5`");
+                self.outlook.obstacles.insert(obstacle);
+                return;
+            }
+            plan = match symbolon_client::fit_for_rsa(plan, holders) {
+                Ok(plan) => plan,
+                Err(error) => {
+                    self.outlook.obstacles.insert(format!("key `{name}`: {error}"));
+                    return;
+                }
+            };
+        }
         let down = plan.roster.iter().filter(|node| !reachable.contains(node)).filter_map(|node| members.get(node));
         let down = Vec::from_iter(down.map(|member| &member.name));
         if !down.is_empty() {

@@ -161,6 +161,7 @@ impl Machine {
         let client = records::client_of(&self.tables, &caller).unwrap().unwrap();
         let query = Query { client: &client, body: &self.body(ConfigCommand::Show), now_ms: TIME_MS };
         Cluster {
+            rsa_bits: std::collections::BTreeMap::new(),
             id: self.genesis.cluster_id(),
             name: self.genesis.name.clone(),
             state_version: STATE_VERSION,

@@ -14,6 +14,9 @@ pub(crate) struct Attested {
     pub(crate) public_key: String,
     /// `generated` or `imported`.
     pub(crate) origin: &'static str,
+    /// The threshold at which an RSA key was generated; absent for others.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) generation_threshold: Option<usize>,
     pub(crate) threshold: usize,
     pub(crate) challenge: String,
     pub(crate) holders: Vec<Holder>,
@@ -41,6 +44,7 @@ impl Attested {
             epoch: core.epoch.get(),
             public_key: core.verifying_key().map(|key| key.to_string()).unwrap_or_default(),
             origin: core.origin().name(),
+            generation_threshold: core.rsa_generation_threshold().map(|threshold| threshold.get()),
             threshold: core.threshold.get(),
             challenge: attestation.challenge.clone(),
             holders: holders.iter().map(holder).collect(),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use symbolon_client::{Client, VerifiedKey};
+use symbolon_client::{Client, KeyOrigin, RsaGeneration, VerifiedKey};
 use symbolon_protocol::id::{KeyVersion, NodeId};
 use symbolon_protocol::state::controls::ControlsView;
 use symbolon_protocol::state::records::{ShareSet, Trigger};
@@ -15,6 +15,7 @@ use super::shares::{Ended, Operation, Shares};
 use crate::cli::common::json::Enforcement;
 use crate::cli::common::names::node_names;
 use crate::cli::common::parse::rfc3339;
+use crate::cli::keys::generation::expected_ms;
 
 /// `key show`, and each item of `key list`.
 #[derive(Debug, Serialize)]
@@ -67,6 +68,12 @@ struct Version {
     certified: bool,
     /// `generated` or `imported`.
     origin: &'static str,
+    /// The threshold at which an RSA key was generated; absent for others.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    generation_threshold: Option<usize>,
+    /// The job that generates an RSA version. Absent if there is none, and in lists.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    generation: Option<Generation>,
     /// Whether it was made as a post-quantum version for encryption or derivation.
     post_quantum: bool,
     /// The former members that may know its symmetric key, so that it counts as classical. Absent if there are none, and in lists.
@@ -99,6 +106,22 @@ struct Version {
     uses: Option<u64>,
 }
 
+/// The queued or running generation of an RSA version.
+#[derive(Debug, Serialize)]
+struct Generation {
+    bits: u32,
+    threshold: usize,
+    generators: Vec<String>,
+    /// The number of RSA keys that are generated before it; 0 once it runs.
+    ahead: usize,
+    /// Counts from 1.
+    attempt: u32,
+    /// The candidates that this attempt has tried; null unless a generator has said so.
+    candidates: Option<u64>,
+    /// The mean time that is left at the measured rate; null without a rate, and once a modulus is found.
+    expected_milliseconds: Option<u64>,
+}
+
 /// An attempt that ended without a key.
 #[derive(Debug, Serialize)]
 struct Attempt {
@@ -127,6 +150,23 @@ impl Key {
 
     pub(crate) fn with_earlier_signing(self, earlier_signing: Option<EarlierSigning>) -> Self {
         Self { earlier_signing, ..self }
+    }
+
+    pub(crate) fn with_generation(mut self, client: &Client, pending: Option<&(KeyVersion, RsaGeneration)>) -> Self {
+        let Some((number, job)) = pending else { return self };
+        for version in self.versions.iter_mut().filter(|version| version.version == number.get()) {
+            version.origin = KeyOrigin::Generated.name();
+            version.generation = Some(Generation {
+                bits: job.size.bits(),
+                threshold: job.threshold.get(),
+                generators: node_names(client, &job.generators),
+                ahead: job.ahead.len(),
+                attempt: job.attempt,
+                candidates: job.progress.map(|progress| progress.candidates),
+                expected_milliseconds: job.progress.and_then(|progress| expected_ms(job.size, progress)),
+            });
+        }
+        self
     }
 
     pub(crate) fn with_exposed(mut self, exposed: &BTreeMap<KeyVersion, Vec<String>>) -> Self {
@@ -193,7 +233,9 @@ impl Version {
             threshold: version.threshold.get(),
             holders: node_names(client, &version.roster),
             certified: certified.is_some(),
-            origin: key.view.id.origin_of(version.number).name(),
+            origin: key.view.origin_of(version.number).name(),
+            generation_threshold: key.rsa_generation_threshold(version.number),
+            generation: None,
             post_quantum: key.is_post_quantum(version.number),
             prf_key_exposed_to: Vec::new(),
             public_key: point.clone().filter(|_| signs),
@@ -227,7 +269,7 @@ pub(crate) struct Keys {
     pub(crate) keys: Vec<Key>,
 }
 
-/// `key create` and `key rotate`.
+/// `key create`, `key rotate` and `key wait`.
 #[derive(Debug, Serialize)]
 pub(crate) struct Made {
     pub(crate) key: String,
@@ -236,8 +278,14 @@ pub(crate) struct Made {
     pub(crate) state: &'static str,
     pub(crate) algorithm: String,
     pub(crate) purpose: &'static str,
-    /// Always `generated`.
+    /// `generated`, unless `key wait` finds an imported version.
     pub(crate) origin: &'static str,
+    /// The size of an RSA key; absent for others.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) bits: Option<u32>,
+    /// The threshold at which an RSA key was generated; absent for others.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) generation_threshold: Option<usize>,
     /// Whether it was made as a post-quantum version for encryption or derivation.
     pub(crate) post_quantum: bool,
     /// Null for a key that protects data.
@@ -245,11 +293,33 @@ pub(crate) struct Made {
     pub(crate) threshold: usize,
     pub(crate) holders: Vec<String>,
     pub(crate) epoch: u32,
-    pub(crate) request_id: String,
+    /// Null if the command waited for an RSA version that an earlier one asked for.
+    pub(crate) request_id: Option<String>,
     /// From the request to the checked certificate.
     pub(crate) milliseconds: f64,
     #[serde(flatten)]
     pub(crate) enforcement: Enforcement,
+}
+
+/// `key create --no-wait` and `key rotate --no-wait`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Queued {
+    pub(crate) key: String,
+    pub(crate) key_id: String,
+    pub(crate) version: u32,
+    /// `pending`, unless the generation has ended already.
+    pub(crate) state: &'static str,
+    /// Null if an earlier command asked for the version.
+    pub(crate) request_id: Option<String>,
+}
+
+/// `key cancel`.
+#[derive(Debug, Serialize)]
+pub(crate) struct CancelledGeneration {
+    pub(crate) key: String,
+    pub(crate) version: u32,
+    /// Always `failed`.
+    pub(crate) state: &'static str,
 }
 
 /// `key rotate --all`.

@@ -16,7 +16,8 @@ pub(crate) use self::ceremony::{CeremonyPlanned, CeremonyProved, CeremonyRun, Ce
 pub(crate) use self::class::{Class, Classes};
 pub(crate) use self::deletion_wait::{DeletionWait, DeletionWaits};
 pub(crate) use self::key::{
-    CancelledImport, Changed, Exported, Imported, Key, Keys, Made, Planned, Rotations, VersionState,
+    CancelledGeneration, CancelledImport, Changed, Exported, Imported, Key, Keys, Made, Planned, Queued, Rotations,
+    VersionState,
 };
 pub(crate) use self::policy::{Deletion, EarlierSigning, EarlierVersion, KeptBy};
 pub(crate) use self::schedule::{ScheduledAction, ScheduledActions, ScheduledNow, Unscheduled};

@@ -3,7 +3,10 @@
 //! The plan is kept nowhere: it is the time at which it began. A key whose current version is older is still to be rotated.
 
 use futures::stream::{self, StreamExt as _};
-use symbolon_client::{Client, Error, KeyClass, KeyPurpose, Name, PlanOptions, RotateOptions, VerifiedKey, now_ms};
+use symbolon_client::{
+    Client, Error, KeyClass, KeyPurpose, KeySuite, Name, PlanOptions, RotateOptions, STATE_VERSION_5, VerifiedKey,
+    now_ms,
+};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::fresh::Enforced;
 use symbolon_protocol::id::{Digest, KeyVersion};
@@ -26,8 +29,8 @@ const SOME_FAILED: u8 = 4;
 /// Which keys, when not one is named.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Many {
-    /// Rotate all active keys; suspended, expired and RSA keys are skipped
-    #[arg(long, conflicts_with_all = ["threshold", "roster"])]
+    /// Rotate all active keys; suspended and expired keys are skipped
+    #[arg(long, conflicts_with_all = ["threshold", "roster", "bits", "no_wait"])]
     pub(super) all: bool,
     /// With --all: only keys with this tag (name=value); may be repeated
     #[arg(long = "tag", value_name = "NAME=VALUE", value_parser = parse::tag, requires = "all")]
@@ -67,7 +70,7 @@ enum Step {
     Waiting(Digest),
     /// Nobody asked for it to sign again.
     Skipped(KeyState),
-    /// The key is an RSA key, whose versions are imported.
+    /// The key is an RSA key, and the cluster's state version generates none.
     NeedsImport,
     /// The outcome of the rotation is unknown, for this reason.
     Unknown(String),
@@ -83,7 +86,9 @@ impl Step {
             Self::Done(version) => ("done", Some(version.get()), None),
             Self::Waiting(proposal) => ("waiting", None, Some(format!("for approvals of {proposal}"))),
             Self::Skipped(state) => ("skipped", None, Some(state.to_string())),
-            Self::NeedsImport => ("skipped", None, Some("an RSA key rotates with --import".to_owned())),
+            Self::NeedsImport => {
+                ("skipped", None, Some("below state version 5, an RSA key rotates with --import".to_owned()))
+            }
             Self::Unknown(reason) => ("pending", None, Some(reason.clone())),
             Self::Failed(reason) => ("failed", None, Some(reason.clone())),
         }
@@ -96,7 +101,6 @@ fn step(key: &KeyView, before_ms: u64) -> Option<Step> {
     let current = key.current.filter(|_| !key.is_log_key()).and_then(|number| key.version(number))?;
     match current.state {
         KeyState::Active if current.created_ms >= before_ms => Some(Step::Done(current.number)),
-        KeyState::Active if !key.id.suite().is_generated() => Some(Step::NeedsImport),
         KeyState::Active => Some(Step::Pending),
         KeyState::Suspended | KeyState::Expired => Some(Step::Skipped(current.state)),
         _ => None,
@@ -107,7 +111,10 @@ impl Settings {
     /// As [`step`]. A move to post-quantum versions goes by whether a key has one that no lost node held, whatever its age.
     async fn step(self, client: &Client, key: &VerifiedKey) -> Result<Option<Step>, Error> {
         if !self.options.post_quantum {
-            return Ok(step(&key.view, self.before_ms));
+            let step = step(&key.view, self.before_ms);
+            let is_due_rsa = key.suite() == KeySuite::Rsa && step == Some(Step::Pending);
+            let needs_import = is_due_rsa && client.state_version().await? < STATE_VERSION_5;
+            return Ok(if needs_import { Some(Step::NeedsImport) } else { step });
         }
         let resistant = post_quantum::resistant_versions(client, key).await?;
         let is_done = key.view.current.is_some_and(|current| resistant.contains(&current));
@@ -178,7 +185,8 @@ async fn work(context: &Context, client: &Client, plan: &mut [(Name, Step)], set
     let rotations = pending.map(|(name, step)| async move {
         let done = rotate(context, client, name, settings).await;
         *step = done.unwrap_or_else(|error| {
-            let hint = if error.code() == ErrorCode::RosterUnreachable { "; see --allow-degraded" } else { "" };
+            let may_degrade = error.code() == ErrorCode::RosterUnreachable && error.hint().contains("--allow-degraded");
+            let hint = if may_degrade { "; see --allow-degraded" } else { "" };
             let reason = format!("{}: {}{hint}", error.code(), error.message());
             if error.may_take_effect() { Step::Unknown(reason) } else { Step::Failed(reason) }
         });
@@ -202,6 +210,9 @@ async fn rotate(context: &Context, client: &Client, name: &Name, settings: Setti
         return Ok(Step::Unknown(format!("version {} is being made", made.number)));
     }
     let plan = client.plan_rotation(&key, &PlanOptions::default()).await?;
+    if key.suite() == KeySuite::Rsa {
+        context.out.note(&format!("key {name} is RSA, and may take minutes: `symbolon key wait {name}` shows how far"));
+    }
     let created = match client.rotate_key_with(name, plan, settings.options).await {
         Ok(created) => created,
         Err(error) => return error.proposal().map(Step::Waiting).ok_or(error),

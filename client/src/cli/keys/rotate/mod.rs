@@ -6,11 +6,12 @@ mod all;
 use std::time::Instant;
 
 use symbolon_client::degraded::awaited;
-use symbolon_client::{Name, PlanOptions, RotateOptions, now_ms};
+use symbolon_client::{KeySuite, Name, PlanOptions, RotateOptions, now_ms};
 use symbolon_files::secret::SecretFile;
 
 use self::advice::{next_step, warn_left_behind};
-use super::create::{print_created, watched};
+use super::create::{Finished, print_finished, watched};
+use super::generation::{self, RsaOptions};
 use super::{earlier, import};
 use crate::cli::backup::coverage;
 use crate::cli::common::context::{Context, KEY_DEADLINE};
@@ -38,8 +39,10 @@ pub(crate) struct Rotate {
     /// Make the new version and all later ones resist a quantum computer; with --all, rotate only the keys that this changes
     #[arg(long)]
     pub(super) post_quantum: bool,
-    /// For an RSA key: the private key of the new version, as for `key import`
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["all", "post_quantum"])]
+    #[command(flatten)]
+    rsa: RsaOptions,
+    /// For an imported RSA key: import the new version from this file, as `key import` does [default: generate it]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["all", "post_quantum", "bits", "no_wait"])]
     import: Option<SecretFile>,
     /// With --import: file whose first line is that key's passphrase [default: ask at the terminal]
     #[arg(long, value_name = "FILE", requires = "import")]
@@ -55,6 +58,7 @@ pub(super) async fn rotate(context: &Context, args: Rotate) -> Done {
     rotation.expires_ms = args.expires.map(|when| when.at_ms(now_ms()));
     rotation.allow_degraded = args.degraded.allow_degraded;
     rotation.post_quantum = args.post_quantum;
+    rotation.rsa_size = args.rsa.bits;
     if args.many.all {
         return all::run(context, args.many, rotation).await;
     }
@@ -66,9 +70,7 @@ pub(super) async fn rotate(context: &Context, args: Rotate) -> Done {
     if args.post_quantum {
         check_post_quantum(key.purpose())?;
     }
-    if imported.is_none() && !key.suite().is_generated() {
-        return usage(format!("key `{name}` is RSA, so its new version is imported"), "add --import FILE");
-    }
+    args.rsa.check(key.suite())?;
     let options = PlanOptions { threshold: args.threshold, roster: args.roster, ..PlanOptions::default() };
     let plan = client.plan_rotation(&key, &options).await?;
     // A degraded key gets its own warning afterwards.
@@ -86,12 +88,25 @@ pub(super) async fn rotate(context: &Context, args: Rotate) -> Done {
         }
         return import::report(context, &client, &imported, &asked).await;
     }
+    let is_rsa = key.suite() == KeySuite::Rsa;
+    if is_rsa && let Some(version) = client.resumable_rsa_rotation(&key, &plan, rotation).await? {
+        return generation::resume(context, &client, (&name, version), args.rsa).await;
+    }
+    if args.rsa.no_wait {
+        let pending = client.begin_rsa_rotation(&name, plan, rotation).await?;
+        warn_left_behind(context, &key, (&client.peek_key(&name).await?, pending.version));
+        earlier::warn_of_rotated_authority(context, &client, &key).await;
+        return generation::leave(context, &client, &name, pending).await;
+    }
     let started = Instant::now();
     let made = client.rotate_key_with(&name, plan, rotation);
-    let created = watched(context, &client, &name, made).await?;
+    let created = watched(context, &client, (&name, key.suite()), made).await?;
     warn_left_behind(context, &key, (&created.key, created.version));
     earlier::warn_of_rotated_authority(context, &client, &key).await;
-    print_created(context, &client, &created, started)?;
+    print_finished(context, &client, &Finished::from(&created), started)?;
+    if is_rsa {
+        generation::note_preview(context);
+    }
     next_step(&key, &created).iter().for_each(|advice| context.out.note(advice));
     enforcement::enforced(&context.out, &client, created.enforcement.as_ref())
 }

@@ -18,6 +18,8 @@ fn name(text: &str) -> Name {
 fn sound() -> Evidence {
     let nodes = [1, 2, 3].map(|number| NodeId::new(number).unwrap());
     let version = Version {
+        origin: KeyOrigin::Generated,
+        generation_threshold: None,
         number: KeyVersion::FIRST,
         state: KeyState::Active,
         created_ms: 0,

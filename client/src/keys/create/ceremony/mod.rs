@@ -18,7 +18,7 @@ use symbolon_protocol::purpose::KeyPurpose;
 use symbolon_protocol::request::{Action, AsCommand, RequestBody, VersionSelector, check_value_of};
 use symbolon_protocol::state::ceremonies::{CeremonyRecord, Spoken};
 use symbolon_protocol::state::view::StatusView;
-use symbolon_protocol::suite::KeySuite;
+use symbolon_protocol::suite::{KeySuite, RsaSize};
 use symbolon_protocol::wire::decode;
 
 pub use self::document::CeremonyFile;
@@ -88,7 +88,27 @@ impl Client {
     /// # Errors
     /// As [`Client::plan_ceremony`].
     pub async fn plan_ceremony_with(&self, name: &Name, suite: KeySuite, key: NewKey) -> Result<Digest, Error> {
-        match self.create_key_with(name, KeyKind::new(KeyPurpose::Sign, suite), key, CreateOptions::default()).await {
+        self.propose_ceremony(name, suite, key, CreateOptions::default()).await
+    }
+
+    /// Like [`Client::plan_ceremony`], for an RSA key of this size. Its roster has exactly 2t-1 nodes. Needs state
+    /// version 5.
+    ///
+    /// # Errors
+    /// As [`Client::plan_ceremony`] and [`Client::begin_rsa_key`].
+    pub async fn plan_rsa_ceremony(&self, name: &Name, size: RsaSize, key: NewKey) -> Result<Digest, Error> {
+        let options = CreateOptions { rsa_size: Some(size), ..CreateOptions::default() };
+        self.propose_ceremony(name, KeySuite::Rsa, key, options).await
+    }
+
+    async fn propose_ceremony(
+        &self,
+        name: &Name,
+        suite: KeySuite,
+        key: NewKey,
+        options: CreateOptions,
+    ) -> Result<Digest, Error> {
+        match self.create_key_with(name, KeyKind::new(KeyPurpose::Sign, suite), key, options).await {
             Err(error) => error.proposal().ok_or(error),
             Ok(_) => Err(Error::new(ErrorCode::Internal, "the key was made without its ceremony")),
         }
