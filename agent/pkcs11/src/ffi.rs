@@ -12,7 +12,7 @@ use crate::info::{CRYPTOKI, module_info, slot_info, token_info};
 use crate::module::{self, Session, with_session, with_slot, with_token};
 use crate::operation::{self, Input, Operation, Producing};
 use crate::process::{self, with_module};
-use crate::wire::{Attributes, DATA_BYTES, Object, Request};
+use crate::wire::{Attributes, DATA_BYTES, Request};
 
 /// The module's only exported symbol.
 ///
@@ -247,7 +247,7 @@ functions! {
             let private = unsafe { attributes(private, private_count) }?;
             let handles = [public_key, private_key];
             handles.into_iter().try_for_each(|handle| unsafe { put(handle, CK_INVALID_HANDLE) })?;
-            let pair: [Object; 2] = module::change(session, |_, slot| Ok(Request::Generate { slot, mechanism, public, private }))?;
+            let pair = module::generate(session, mechanism, &public, private)?;
             with_module(|module| {
                 handles.into_iter().zip(pair).try_for_each(|(handle, object)| unsafe { put(handle, module.adopt(session, object)?) })
             })

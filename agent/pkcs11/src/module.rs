@@ -1,6 +1,7 @@
 //! Tokens and sessions.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, RandomState};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,7 +13,7 @@ use serde::de::DeserializeOwned;
 use crate::objects::Objects;
 use crate::operation::{HASHES, Hasher, Input, Signing, Verifying};
 use crate::process::with_module;
-use crate::wire::{Attributes, Object, Request, Token};
+use crate::wire::{Attributes, CALL_ID, Object, Request, Token};
 use crate::{Result, agent};
 
 /// How long a list of objects is used. Programs search several times for each key.
@@ -126,6 +127,27 @@ pub(crate) fn change<T: DeserializeOwned>(
     })
 }
 
+/// Has the agent generate a key pair, and waits for as long as that takes.
+pub(crate) fn generate(
+    session: CK_SESSION_HANDLE,
+    mechanism: CK_MECHANISM_TYPE,
+    public: &Attributes,
+    mut private: Attributes,
+) -> Result<[Object; 2]> {
+    if mechanism == CKM_RSA_PKCS_KEY_PAIR_GEN {
+        // A forked child has its parent's random state.
+        let id = RandomState::new().hash_one((std::process::id(), Instant::now()));
+        private.insert(CALL_ID, id.to_be_bytes().into());
+    }
+    loop {
+        let request = |slot| Request::Generate { slot, mechanism, public: public.clone(), private: private.clone() };
+        match change(session, |_, slot| Ok(request(slot))) {
+            Err(CKR_PENDING) => {}
+            pair => return pair,
+        }
+    }
+}
+
 /// A public key for verification stays in this process, so a read-only token takes it too. The agent stores anything else.
 pub(crate) fn create(session: CK_SESSION_HANDLE, template: Attributes) -> Result<CK_OBJECT_HANDLE> {
     let is_public_key = template.get(&CKA_CLASS).is_some_and(|class| *class == CKO_PUBLIC_KEY.to_ne_bytes());
@@ -205,7 +227,14 @@ impl Module {
     pub(crate) fn slots(&self, only_with_tokens: bool) -> Vec<CK_SLOT_ID> {
         match self.has_answered {
             false => SLOTS.filter(|_| !only_with_tokens).collect(),
-            true => self.slots.keys().copied().collect(),
+            true => {
+                // Programs that name no token take the first, and must not get an RSA token that has nothing yet.
+                let is_last =
+                    |slot: &Slot| slot.objects.is_empty() && slot.mechanisms.contains_key(&CKM_RSA_PKCS_KEY_PAIR_GEN);
+                let mut slots = Vec::from_iter(&self.slots);
+                slots.sort_by_key(|(_, slot)| is_last(slot));
+                slots.into_iter().map(|(id, _)| *id).collect()
+            }
         }
     }
 

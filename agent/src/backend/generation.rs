@@ -10,6 +10,8 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{KeyId, KeyVersion};
 use symbolon_protocol::internal::{COMPANION_SUFFIX, is_beyond_gap};
 use symbolon_protocol::payload::ContentRule;
+use symbolon_protocol::request::RosterPlan;
+use symbolon_protocol::suite::RsaSize;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::cache::changing;
@@ -28,6 +30,8 @@ const CATCH_UP: usize = 16;
 pub(crate) struct Template {
     pub(crate) purpose: KeyPurpose,
     pub(crate) suite: KeySuite,
+    /// Set for an RSA key.
+    pub(crate) rsa_size: Option<RsaSize>,
     pub(crate) tags: BTreeMap<String, String>,
     pub(crate) rotate_every_ms: Option<u64>,
     pub(crate) payloads: ContentRule,
@@ -42,7 +46,43 @@ impl Template {
         let suite = KeySuite::Ed25519;
         let payloads = ContentRule::default();
         let deletion = DeletionRules::default();
-        Self { purpose, suite, tags: BTreeMap::new(), rotate_every_ms: None, payloads, deletion, parent: None }
+        Self {
+            purpose,
+            suite,
+            rsa_size: None,
+            tags: BTreeMap::new(),
+            rotate_every_ms: None,
+            payloads,
+            deletion,
+            parent: None,
+        }
+    }
+
+    /// Makes it the template of an RSA key.
+    pub(crate) fn set_rsa(&mut self, size: RsaSize) {
+        self.purpose = KeyPurpose::Sign;
+        self.suite = KeySuite::Rsa;
+        self.rsa_size = Some(size);
+    }
+
+    /// Refuses an RSA key that another call has asked for with other settings.
+    pub(crate) fn check_same(&self, key: &Key) -> Result<(), Error> {
+        let name = key.name();
+        let bits = key.rsa_bits(key.current);
+        let policy = &key.view.policy;
+        if bits == self.rsa_size.map(RsaSize::bits)
+            && key.view.tags == self.tags
+            && policy.rotate_every_ms == self.rotate_every_ms
+            && policy.content == self.payloads
+        {
+            return Ok(());
+        }
+        let message = format!(
+            "an earlier call has asked for key `{name}` as RSA with {} bits, and this call has another type, size or \
+             setting: repeat the earlier call, or delete that key",
+            bits.unwrap_or_default()
+        );
+        Err(Error::new(ErrorCode::AlreadyExists, message))
     }
 
     pub(crate) fn set_min_deletion_wait(&mut self, wait: Duration) {
@@ -54,8 +94,17 @@ impl Template {
     }
 }
 
+/// The arguments of the request that creates a key.
+pub(super) struct Prepared {
+    pub(super) client: Client,
+    pub(super) new: NewKey,
+    pub(super) options: CreateOptions,
+    /// What the log says about backups.
+    pub(super) note: &'static str,
+}
+
 pub(crate) struct Generator {
-    client: Client,
+    pub(super) client: Client,
     settings: NewKeys,
     /// A lock for each key that is being created or rotated on first use, so that concurrent calls do not all try.
     turns: std::sync::Mutex<HashMap<Name, Weak<Mutex<()>>>>,
@@ -68,43 +117,63 @@ impl Generator {
         Self { client, settings, turns: Default::default(), failures: Default::default() }
     }
 
-    pub(crate) async fn create(&self, name: &Name, template: Template) -> Result<Key, Error> {
-        let NewKeys { threshold, holders, backup, allow_degraded } = self.settings;
-        let options = PlanOptions { threshold, holders, ..PlanOptions::default() };
-        let mut new = NewKey::new(self.client.plan(name, &options).await?);
+    pub(super) fn plan_options(&self) -> PlanOptions {
+        PlanOptions { threshold: self.settings.threshold, holders: self.settings.holders, ..PlanOptions::default() }
+    }
+
+    pub(super) async fn prepare(&self, plan: RosterPlan, template: Template) -> Result<Prepared, Error> {
+        let NewKeys { backup, allow_degraded, .. } = self.settings;
+        let mut new = NewKey::new(plan);
         new.tags = template.tags;
         new.policy.rotate_every_ms = template.rotate_every_ms;
         new.policy.content = template.payloads;
-        let mut backed_up = None;
-        if backup && self.client.backups(0).await?.custody.is_some() {
-            backed_up = Some(self.client.with_backup().await?.0);
-        }
-        let client = backed_up.as_ref().unwrap_or(&self.client);
-        let kind = KeyKind::new(template.purpose, template.suite);
+        let (client, note) = if backup && self.client.backups(0).await?.custody.is_some() {
+            (self.client.with_backup().await?.0, "included in backups")
+        } else {
+            (self.client.with_deadline(self.client.deadline()), "not backed up")
+        };
         let mut options = CreateOptions::default();
-        options.allow_degraded = allow_degraded;
+        options.rsa_size = template.rsa_size;
+        options.allow_degraded = allow_degraded && template.rsa_size.is_none();
         if self.client.supports_deletion().await? {
             options.deletion = template.deletion;
             options.no_backup = !backup;
             options.parent = template.parent;
         }
+        Ok(Prepared { client, new, options, note })
+    }
+
+    /// Creates a key of any suite but RSA, which takes [`Generator::begin`].
+    pub(crate) async fn create(&self, name: &Name, template: Template) -> Result<Key, Error> {
+        let kind = KeyKind::new(template.purpose, template.suite);
+        let plan = self.client.plan(name, &self.plan_options()).await?;
+        let Prepared { client, new, options, note } = self.prepare(plan, template).await?;
         let created = changing(client.create_key_with(name, kind, new, options)).await?;
-        let note = if backed_up.is_some() { "included in backups" } else { "not backed up" };
         tracing::info!(request = %created.request_id, "created key `{name}`, {note}");
         usable(created.key)
     }
 
-    /// Creates a key unless it exists, or waits for whoever is creating it.
+    /// The key that has a name already. An unfinished one must match the template.
+    pub(super) async fn find(&self, name: &Name, template: &Template) -> Result<Option<Key>, Error> {
+        match Key::fetch_with_job(&self.client, name).await {
+            Ok(Some(key)) if key.has_failed() => Ok(None),
+            Ok(Some(key)) if key.is_unfinished() => template.check_same(&key).map(|()| Some(key)),
+            // Until a child exists, a right on its parent does not cover its name.
+            Err(error) if error.code() == ErrorCode::PermissionDenied && template.parent.is_some() => Ok(None),
+            found => found,
+        }
+    }
+
+    /// Creates a key unless it exists, or waits for whoever is creating it. For an RSA key, it fails as [`Generator::finish`] does.
     pub(crate) async fn provide(&self, name: &Name, template: Template) -> Result<Key, Error> {
+        if template.rsa_size.is_some() {
+            let key = Box::pin(self.join(name, template)).await?;
+            return if key.is_unfinished() { self.finish(name, key.current).await } else { Ok(key) };
+        }
         let started = Instant::now();
         let turn = self.turn(name).await?;
-        match Key::fetch(&self.client, name).await {
-            Ok(Some(key)) => return Ok(key),
-            // Until a child exists, a right on its parent does not cover its name.
-            Err(error) if error.code() != ErrorCode::PermissionDenied || template.parent.is_none() => {
-                return Err(error);
-            }
-            Ok(None) | Err(_) => {}
+        if let Some(key) = self.find(name, &template).await? {
+            return Ok(key);
         }
         match self.create(name, template).await {
             Err(error) if error.code() == ErrorCode::AlreadyExists => drop(turn),

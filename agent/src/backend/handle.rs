@@ -21,7 +21,7 @@ use super::authorisation::Authorisations;
 use super::batch::{Decrypt, Encrypt};
 use super::cache::{Age, Cache};
 use super::generation::Generator;
-use super::key::{Input, Key, SigningAlgorithm};
+use super::key::{Input, Key, SigningAlgorithm, may_have_job};
 use super::known::Known;
 use super::lifecycle::Lifecycle;
 use super::moves::Moves;
@@ -145,6 +145,14 @@ impl Backend {
         }
     }
 
+    /// Like [`Backend::key`], but also for an [unfinished](Key::is_unfinished) key. A fresh answer has the key's job.
+    pub(crate) async fn key_with_job(&self, name: &Name, age: Age) -> Result<Option<Key>, Error> {
+        match self.key(name, age).await? {
+            Some(key) if age == Age::Recent || !may_have_job(&key) => Ok(Some(key)),
+            _ => Box::pin(Key::fetch_with_job(&self.client, name)).await,
+        }
+    }
+
     pub(crate) async fn alias(&self, name: &Name, age: Age) -> Result<Option<Name>, Error> {
         self.aliases.get(name, age, || self.client.resolve_alias(name)).await
     }
@@ -157,7 +165,8 @@ impl Backend {
         if self.is_alias.get(name, age, ask).await? == Some(true) { self.alias(name, age).await } else { Ok(None) }
     }
 
-    /// Up to `limit` wanted keys whose names start with `prefix`, after a name, and whether there are more.
+    /// Up to `limit` wanted keys whose names start with `prefix`, after a name, and whether there are more. A key whose
+    /// first version is being generated is among them.
     pub(crate) async fn list(
         &self,
         (prefix, after): (&str, &str),
@@ -173,8 +182,13 @@ impl Backend {
         {
             let size = u32::try_from(limit + 1).unwrap_or(u32::MAX).clamp(32, limits::PAGE_ITEMS / 2);
             let page = self.client.list_keys(&after, size, &no_tags).await?;
-            let found = page.keys.into_iter().filter_map(Key::new);
-            keys.extend(found.filter(|key| key.name().as_str().starts_with(prefix) && is_wanted(key)));
+            for key in page.keys.into_iter().filter(|key| key.view.name.as_str().starts_with(prefix)) {
+                let key = match key.view.current {
+                    None if may_have_job(&key) => Box::pin(Key::fetch_with_job(&self.client, &key.view.name)).await?,
+                    _ => Key::new(key),
+                };
+                keys.extend(key.filter(|key| !key.has_failed() && is_wanted(key)));
+            }
             next = page.next;
         }
         let has_more = keys.len() > limit;

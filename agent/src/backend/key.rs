@@ -12,6 +12,7 @@ use symbolon_protocol::internal::{Algorithm, EcdsaCurve};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::request::VersionSelector;
 use symbolon_protocol::state::view::VersionView;
+use symbolon_protocol::suite::RsaSize;
 
 /// A version number from a request.
 pub(crate) fn version(number: i64) -> Option<KeyVersion> {
@@ -84,13 +85,38 @@ impl SigningAlgorithm {
     }
 }
 
-/// A key that encrypts, signs or computes MACs, and has a current version.
+/// The generation of an RSA version, while it waits or runs.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Job {
+    pub(crate) version: KeyVersion,
+    pub(crate) size: RsaSize,
+}
+
+pub(super) fn is_finished(version: &VersionView) -> bool {
+    !matches!(version.state, KeyState::Pending | KeyState::Failed)
+}
+
+/// Whether the newest version of a key may be the subject of a [`Job`]. It may also be an import.
+pub(super) fn may_have_job(key: &VerifiedKey) -> bool {
+    key.suite() == KeySuite::Rsa && key.view.latest().is_some_and(|latest| latest.state == KeyState::Pending)
+}
+
+async fn show(client: &Client, name: &Name) -> Result<Option<VerifiedKey>, Error> {
+    match client.show_key(name).await {
+        Err(error) if error.code() == ErrorCode::NotFound => Ok(None),
+        shown => shown.map(Some),
+    }
+}
+
+/// A key that encrypts, signs or computes MACs. It has a current version, unless it [is unfinished](Key::is_unfinished).
 #[derive(Debug, Clone)]
 pub(crate) struct Key {
     key: Arc<VerifiedKey>,
     pub(crate) current: KeyVersion,
     /// How it signs, if it is a signing key.
     pub(crate) algorithm: SigningAlgorithm,
+    /// Only a lookup that asks for it sets this.
+    pub(crate) job: Option<Job>,
 }
 
 impl Deref for Key {
@@ -105,25 +131,53 @@ impl Key {
     pub(super) fn new(key: VerifiedKey) -> Option<Self> {
         let algorithm = SigningAlgorithm::of(key.suite())?;
         let is_usable = !key.view.is_log_key() && key.purpose() != KeyPurpose::Agree;
-        Some(Self { current: key.view.current.filter(|_| is_usable)?, algorithm, key: Arc::new(key) })
+        Some(Self { current: key.view.current.filter(|_| is_usable)?, algorithm, job: None, key: Arc::new(key) })
     }
 
     /// Whether the private key of a version was once whole.
     pub(crate) fn is_imported(&self, version: KeyVersion) -> bool {
-        self.view.id.origin_of(version) == KeyOrigin::Imported
+        self.view.origin_of(version) == KeyOrigin::Imported
     }
 
     /// The size of a version's modulus, if it is RSA.
     pub(crate) fn rsa_bits(&self, version: KeyVersion) -> Option<u32> {
-        self.verifying_key(version)?.rsa_bits()
+        let planned = self.job.filter(|job| job.version == version).map(|job| job.size.bits());
+        planned.or_else(|| self.verifying_key(version)?.rsa_bits())
     }
 
     pub(super) async fn fetch(client: &Client, name: &Name) -> Result<Option<Self>, Error> {
-        match client.show_key(name).await {
-            Ok(key) => Ok(Self::new(key)),
-            Err(error) if error.code() == ErrorCode::NotFound => Ok(None),
-            Err(error) => Err(error),
+        Ok(show(client, name).await?.and_then(Self::new))
+    }
+
+    /// Like [`Key::fetch`], but with the key's job, and also for an unfinished key.
+    pub(super) async fn fetch_with_job(client: &Client, name: &Name) -> Result<Option<Self>, Error> {
+        let mut shown = show(client, name).await?;
+        let mut job = None;
+        if let Some(key) = shown.as_ref().filter(|key| may_have_job(key)) {
+            let pending = Box::pin(client.rsa_job_of(key)).await?;
+            job = pending.map(|(version, generation)| Job { version, size: generation.size });
+            if job.is_none() {
+                // It may have ended between the two reads.
+                shown = show(client, name).await?;
+            }
         }
+        let Some(key) = shown else { return Ok(None) };
+        if key.view.current.is_some() || key.suite() != KeySuite::Rsa {
+            return Ok(Self::new(key).map(|key| Self { job, ..key }));
+        }
+        let first = key.view.latest().filter(|first| job.is_some() || first.state == KeyState::Failed);
+        let current = first.map(|first| first.number);
+        Ok(current.map(|current| Self { current, algorithm: SigningAlgorithm::Rsa, job, key: Arc::new(key) }))
+    }
+
+    /// Whether it is an RSA key whose first version is being generated, or has failed.
+    pub(crate) fn is_unfinished(&self) -> bool {
+        self.view.current.is_none()
+    }
+
+    /// Whether its first version will never come. Its name is free again.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.is_unfinished() && self.job.is_none()
     }
 
     pub(crate) fn name(&self) -> &Name {
@@ -140,7 +194,7 @@ impl Key {
 
     /// The versions whose generation has finished.
     pub(crate) fn versions(&self) -> impl DoubleEndedIterator<Item = &VersionView> {
-        self.view.versions.iter().filter(|version| !matches!(version.state, KeyState::Pending | KeyState::Failed))
+        self.view.versions.iter().filter(|version| is_finished(version))
     }
 
     /// Whether a version's own state lets it decrypt or verify.
@@ -153,7 +207,7 @@ impl Key {
     }
 
     pub(crate) fn is_destroyed(&self) -> bool {
-        self.versions().all(|version| version.state == KeyState::Destroyed)
+        !self.is_unfinished() && self.versions().all(|version| version.state == KeyState::Destroyed)
     }
 
     /// When a version is or was destroyed; without one, when the last is.
@@ -173,8 +227,9 @@ impl Key {
 
     /// Whether it is out of use, and its destruction is pending, scheduled or over.
     pub(crate) fn is_deleted(&self) -> bool {
-        self.versions().all(|version| matches!(version.state, KeyState::Destroying | KeyState::Destroyed))
-            || (!self.is_enabled() && self.deletion_ms(None).is_some())
+        let is_ending = |version: &VersionView| matches!(version.state, KeyState::Destroying | KeyState::Destroyed);
+        !self.is_unfinished()
+            && (self.versions().all(is_ending) || (!self.is_enabled() && self.deletion_ms(None).is_some()))
     }
 
     /// When the next version is due.

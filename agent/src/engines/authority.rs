@@ -1,7 +1,5 @@
 //! What PKI and SSH mounts share: a key of the cluster, and roles in the catalog.
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
 use symbolon_client::catalog::EntryChange;
 use symbolon_client::delegation::Delegations;
@@ -15,21 +13,14 @@ use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::limits::{LABELS_BYTES, VALIDITY_SLACK_MS};
 use symbolon_protocol::payload::ContentRule;
 
+use super::ca_keys::{CaKey, NewKey, abandon_keys, fits_curve};
 use super::catalog::{Labels, entries, named};
 use super::error::{Error, ErrorKind, Result, bad, own};
 use super::mounted::Mounted;
 use super::settings::{Settings, size, text_within};
 use super::state::Engines;
-use crate::backend::{Age, Backend, Input, Key, Scope, Template};
+use crate::backend::{Age, Backend, Input, Key, Scope};
 use crate::base::fields::Fields;
-use crate::base::random::random;
-
-/// What the name of a generated key starts with, after its mount.
-pub(crate) const KEY_PREFIX: &str = "ca-";
-/// Marks a generated key.
-pub(crate) const AUTHORITY_TAG: &str = "agent.authority";
-/// How long a generated key can be undeleted, as for Transit.
-const DELETION_WAIT: Duration = Duration::from_hours(7 * 24);
 
 /// The label of a role's entry that has its settings, in JSON.
 const ROLE: &str = "vault.role";
@@ -42,8 +33,8 @@ pub(super) enum KeySource<'a> {
     Existing(&'a str),
     /// The mount has it already.
     Own(Key),
-    /// A new key, which is generated with a payload rule, and in a default suite unless the call names one.
-    New { default: KeySuite, rule: ContentRule },
+    /// It is generated.
+    New(NewKey<'a>),
 }
 
 impl Engines {
@@ -96,45 +87,19 @@ impl Mounted<'_> {
     }
 
     /// The key of a new CA. It has the `suite` that the call names, and is as strong as its `key_bits`.
-    /// `use_imported` says how to go on with an RSA key.
-    pub(super) async fn provide_key(
-        &self,
-        source: KeySource<'_>,
-        suite: Option<KeySuite>,
-        use_imported: &str,
-    ) -> Result<Key> {
+    pub(super) async fn provide_key(&self, source: KeySource<'_>, suite: Option<KeySuite>) -> Result<CaKey> {
         let bits = self.fields.integer("key_bits")?.unwrap_or(0);
-        // Without `key_type`, the size is that of Vault's default, RSA. A curve of 256 bits is as strong as 3072 of those.
-        let fits_curve = suite == Some(KeySuite::Ed25519) || [0, 256, 2048, 3072].contains(&bits);
-        let checked = |key: Key| {
-            let is_strong = key.rsa_bits(key.current).map_or(fits_curve, |own| i64::from(own) >= bits);
-            if !is_strong || suite.is_some_and(|suite| suite != key.suite()) {
-                let name = key.name();
-                return bad(format!("key `{name}` is {}, and does not match `key_type` and `key_bits`", key.suite()));
-            }
-            Ok(key)
+        let key = match source {
+            KeySource::Existing(name) => self.existing_key(name).await?,
+            KeySource::Own(key) => key,
+            KeySource::New(new) => return Box::pin(self.generate_key(suite, bits, new)).await,
         };
-        match source {
-            KeySource::Existing(name) => checked(self.existing_key(name).await?),
-            KeySource::Own(key) => checked(key),
-            KeySource::New { .. } if suite == Some(KeySuite::Rsa) => bad(format!(
-                "RSA keys cannot be generated without a dealer: run `symbolon key import NAME FILE`, and then {use_imported}"
-            )),
-            KeySource::New { .. } if !fits_curve => {
-                bad("`key_bits` must be 256 for a generated CA key, which is P-256 or Ed25519")
-            }
-            KeySource::New { default, rule } => self.generate_key(suite.unwrap_or(default), rule).await,
+        let is_strong = key.rsa_bits(key.current).map_or(fits_curve(suite, bits), |own| i64::from(own) >= bits);
+        if !is_strong || suite.is_some_and(|suite| suite != key.suite()) {
+            let name = key.name();
+            return bad(format!("key `{name}` is {}, and does not match `key_type` and `key_bits`", key.suite()));
         }
-    }
-
-    /// Generates a key below the mount. The name of a key is never used again, so it has a random part.
-    async fn generate_key(&self, suite: KeySuite, payloads: ContentRule) -> Result<Key> {
-        let name = named(&format!("{}/", self.mount.path), &format!("{KEY_PREFIX}{}", hex::encode(random(4))))?;
-        self.caller.authorise("sign", name.as_str()).await?;
-        let mut template = Template { suite, payloads, ..Template::new(KeyPurpose::Sign) };
-        template.tag(AUTHORITY_TAG, true);
-        template.set_min_deletion_wait(DELETION_WAIT);
-        Ok(Box::pin(self.caller.generator.create(&name, template)).await?)
+        Ok(key.into())
     }
 
     /// Makes a key the mount's authority.
@@ -176,12 +141,13 @@ impl Mounted<'_> {
         })
     }
 
-    /// Takes the key from the mount. It deletes nothing, and returns a warning of that.
-    pub(crate) async fn unbind(&self) -> Result<Option<String>> {
+    /// Takes the key from the mount, and cancels the generation of any other. It deletes nothing, and returns warnings of that.
+    pub(crate) async fn unbind(&self) -> Result<Vec<String>> {
         let now = self.refreshed().await?;
-        let Some(key) = &now.mount.authority else { return Ok(None) };
+        let mut keys = Box::pin(abandon_keys(self.caller, &self.mount.path, None)).await?;
         now.bind(None).await?;
-        Ok(Some(key_stays(key)))
+        keys.extend(now.mount.authority.filter(|key| !keys.contains(key)));
+        Ok(keys.iter().map(key_stays).collect())
     }
 
     /// Sets or removes labels of a catalog entry, with the caller's rights.

@@ -9,6 +9,7 @@
 
 pub(crate) mod authority;
 mod backoff;
+pub(crate) mod ca_keys;
 pub(crate) mod catalog;
 pub(crate) mod database;
 pub(crate) mod default_key;

@@ -18,8 +18,10 @@ use symbolon_files::escape::excerpt;
 use symbolon_files::public_key::parse_ssh;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::payload::{CertificateKind, ContentRule};
+use symbolon_protocol::suite::RsaSize;
 
 use super::authority::{self, KeySource, longest_lifetime};
+use super::ca_keys::{CaKey, NewKey};
 use super::error::{Error, ErrorKind, Result, bad, own};
 use super::lifetimes::now_s;
 use super::mounted::Mounted;
@@ -349,18 +351,25 @@ pub(crate) async fn configure(mounted: &Mounted<'_>) -> Result<Outcome> {
         Some("ed25519" | "ssh-ed25519") => Some(KeySuite::Ed25519),
         Some("ec" | "ecdsa-sha2-nistp256") => Some(KeySuite::EcdsaP256),
         Some("rsa" | "ssh-rsa") => Some(KeySuite::Rsa),
-        Some(_) => return bad("`key_type` must be ssh-ed25519 or ecdsa-sha2-nistp256"),
+        Some(_) => return bad("`key_type` must be ssh-ed25519, ecdsa-sha2-nistp256 or ssh-rsa"),
     };
     let source = match (mounted.text("key_ref")?, mounted.fields.flag("generate_signing_key")?) {
         (Some(name), _) => KeySource::Existing(name),
         (None, Some(false)) => return bad("missing key_ref"),
-        (None, _) => KeySource::New { default: KeySuite::Ed25519, rule: ContentRule::default() },
+        (None, _) => KeySource::New(NewKey {
+            default: RsaSize::Bits4096,
+            fallback: KeySuite::Ed25519,
+            rule: ContentRule::default(),
+            call: "ssh".to_owned(),
+            certified: Vec::new(),
+        }),
     };
-    let key =
-        mounted.provide_key(source, suite, "give its name as `key_ref`; or set `key_type` to ssh-ed25519").await?;
+    let CaKey { key, mut warnings, claim } = mounted.provide_key(source, suite).await?;
     let public_key = public_key(&key)?;
     mounted.bind(Some(key.name())).await?;
-    let mut warnings = mounted.key_warnings(&key).await;
+    // The mount has its key, so the call must not fail now. Removing the key hands it over too.
+    let _ = mounted.hand_over(claim).await;
+    warnings.extend(mounted.key_warnings(&key).await);
     let rule = &key.view.policy.content;
     if !matches!(rule, ContentRule::SshCertificate(_)) && *rule != ContentRule::default() {
         let name = key.name();

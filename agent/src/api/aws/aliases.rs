@@ -38,7 +38,12 @@ pub(super) async fn set(call: &Call<'_>, is_update: bool) -> Result<Value> {
     let key = changeable(call, "TargetKeyId").await?.key;
     let name = call.alias_entry(alias)?;
     let before = match call.backend.alias(&name, Age::Fresh).await? {
-        Some(before) => Some(call.backend.key(&before, Age::Fresh).await?.filter(|key| !key.is_destroyed())),
+        Some(before) => Some(
+            call.backend
+                .key_with_job(&before, Age::Fresh)
+                .await?
+                .filter(|key| !key.is_destroyed() && !key.has_failed()),
+        ),
         None => None,
     };
     // An alias ends with its key.

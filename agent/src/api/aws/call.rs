@@ -25,6 +25,8 @@ pub(super) struct Call<'a> {
     pub(super) account: Account<'a>,
     /// What ARNs start with.
     pub(super) arn: String,
+    /// What an SDK's attempts at one call have in common.
+    pub(super) invocation: Option<&'a str>,
 }
 
 /// A key, and what the request calls it.
@@ -104,11 +106,17 @@ impl Call<'_> {
         let missing = || Error::new("NotFoundException", format!("Key '{}' does not exist", excerpt(given)));
         let key = self
             .backend
-            .key(&name.ok_or_else(missing)?, age)
+            .key_with_job(&name.ok_or_else(missing)?, age)
             .await?
             .filter(|key| !key.is_destroyed())
             .ok_or_else(missing)?;
         audit::note(|entry| entry.add_key(key.name()));
+        if key.has_failed() {
+            return Err(Error::new(
+                "NotFoundException",
+                format!("{}: its generation failed or was cancelled", missing().message),
+            ));
+        }
         Ok(Target { arn: format!("{arn}key/{}", self.key_id(key.name())), key })
     }
 
@@ -131,7 +139,16 @@ impl Target {
         }
     }
 
+    pub(super) fn check_finished(&self) -> Result<()> {
+        if self.key.is_unfinished() {
+            Err(Error::new("KMSInvalidStateException", format!("{} is being created.", self.arn)))
+        } else {
+            Ok(())
+        }
+    }
+
     pub(super) fn check_enabled(&self) -> Result<()> {
+        self.check_finished()?;
         self.check_not_deleted()?;
         if self.key.is_enabled() {
             Ok(())

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use symbolon_client::KeyPurpose;
 use symbolon_client::catalog::EntryChange;
 use symbolon_client::deletion::scheduled_steps;
+use symbolon_client::{KeyPurpose, Name, now_ms};
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::date::DAY_MS;
+use symbolon_protocol::identity::tagged_hash;
+use symbolon_protocol::suite::RsaSize;
 
 use super::call::{Call, PREFIX, Target, changeable, timestamp};
 use super::error::{Error, Result, invalid, unsupported};
@@ -15,7 +17,7 @@ use super::metadata::{self, DESCRIPTION, SIGNING_SPECS, SYMMETRIC, usage_of};
 use super::policy::with_policy;
 use super::tags;
 use crate::backend::mac::{BITS_TAG, Hash};
-use crate::backend::{Template, fit};
+use crate::backend::{Age, Key, Template, fit};
 use crate::base::random::random_uuid;
 
 const DESCRIPTION_CHARS: usize = 8192;
@@ -38,15 +40,10 @@ fn template(call: &Call<'_>) -> Result<Template> {
             template.purpose = KeyPurpose::Derive;
             template.tag(BITS_TAG, bits);
         }
-        _ if spec.starts_with("RSA_") => {
-            return unsupported(
-                "RSA keys cannot be generated without a dealer: import a signing key with `symbolon key import NAME FILE`, \
-                 or use ECC_NIST_P256 to sign and SYMMETRIC_DEFAULT to encrypt",
-            );
-        }
+        _ if let Some(size) = RsaSize::ALL.iter().find(|size| format!("RSA_{size}") == spec) => template.set_rsa(*size),
         _ => {
             return unsupported(format!(
-                "KeySpec {} is not supported: use {SYMMETRIC}, {} or an HMAC spec",
+                "KeySpec {} is not supported: use {SYMMETRIC}, {}, an RSA spec or an HMAC spec",
                 excerpt(spec),
                 SIGNING_SPECS.map(|(name, _)| name).join(", ")
             ));
@@ -54,6 +51,9 @@ fn template(call: &Call<'_>) -> Result<Template> {
     }
     let usage = usage_of(template.purpose);
     if call.fields.text("KeyUsage")?.unwrap_or("ENCRYPT_DECRYPT") != usage {
+        if template.rsa_size.is_some() {
+            return unsupported(format!("RSA keys only sign: give the KeyUsage {usage}, or encrypt with {SYMMETRIC}"));
+        }
         return invalid(format!("KeySpec {spec} takes the KeyUsage {usage}"));
     }
     Ok(template)
@@ -69,17 +69,52 @@ fn with_description(call: &Call<'_>, change: EntryChange) -> Result<EntryChange>
     }
 }
 
+/// The id of a new RSA key. An SDK's attempts at one call get the same, and so the same job.
+fn rsa_key_id(call: &Call<'_>) -> String {
+    let Some(invocation) = call.invocation else { return random_uuid() };
+    let hash = tagged_hash("symbolon/aws-key-id/v1", &[call.backend.token_secret(), invocation.as_bytes()].concat());
+    let bytes = hash.as_bytes().first_chunk().copied().unwrap_or_default();
+    uuid::Builder::from_random_bytes(bytes).into_uuid().to_string()
+}
+
+/// The key is unfinished if its job outlasts the wait.
+async fn create_rsa(
+    call: &Call<'_>,
+    name: &Name,
+    template: Template,
+) -> std::result::Result<Key, symbolon_client::Error> {
+    let generator = &call.backend.generator;
+    let key = generator.join(name, template).await?;
+    Ok(generator.wait(name, key.current).await?.unwrap_or(key))
+}
+
+/// Whether a key has this name, or that is unknown.
+async fn has_key(call: &Call<'_>, name: &Name) -> bool {
+    call.backend.key_with_job(name, Age::Fresh).await.map_or(true, |key| key.is_some_and(|key| !key.has_failed()))
+}
+
 /// The labels come first: if the key then fails, they are on a name that nobody knows.
 pub(super) async fn create(call: &Call<'_>) -> Result<Value> {
     let template = template(call)?;
     let labels = with_policy(call, with_description(call, tags::given(call)?)?)?;
-    let name = fit(&format!("{}{PREFIX}{}", call.root, random_uuid()))?;
+    let generator = &call.backend.generator;
+    let is_rsa = template.rsa_size.is_some();
+    let name = fit(&format!("{}{PREFIX}{}", call.root, if is_rsa { rsa_key_id(call) } else { random_uuid() }))?;
+    if is_rsa && let Some(obstacle) = generator.rsa_obstacle(&name).await? {
+        return unsupported(format!("{obstacle}; or import a key with `symbolon key import NAME FILE`"));
+    }
     let lifecycle = &call.backend.lifecycle;
     lifecycle.change_entry(&name, labels).await?;
-    match call.backend.generator.create(&name, template).await {
+    let created = if is_rsa {
+        Box::pin(create_rsa(call, &name, template)).await
+    } else {
+        generator.create(&name, template).await
+    };
+    match created {
         Ok(key) => metadata::describe(call, &call.target(key)).await,
         Err(error) => {
-            if !error.may_take_effect() && error.proposal().is_none() {
+            // The entry of an RSA key may be that of an earlier attempt, whose job goes on.
+            if !error.may_take_effect() && error.proposal().is_none() && !(is_rsa && has_key(call, &name).await) {
                 let _ = lifecycle.remove_entry(&name).await;
             }
             Err(error.into())
@@ -95,14 +130,23 @@ pub(super) async fn set_description(call: &Call<'_>) -> Result<Value> {
 }
 
 pub(super) async fn set_enabled(call: &Call<'_>, enabled: bool) -> Result<Value> {
-    call.backend.lifecycle.set_enabled(&changeable(call, "KeyId").await?.key, enabled).await?;
+    let target = changeable(call, "KeyId").await?;
+    target.check_finished()?;
+    call.backend.lifecycle.set_enabled(&target.key, enabled).await?;
     Ok(json!({}))
 }
 
 pub(super) async fn schedule_deletion(call: &Call<'_>) -> Result<Value> {
     let days = call.number("PendingWindowInDays", 7..=30)?.unwrap_or(30);
     let Target { key, arn } = changeable(call, "KeyId").await?;
-    let at_ms = call.backend.lifecycle.delete(&key, Duration::from_millis(days as u64 * DAY_MS)).await?;
+    let at_ms = if key.is_unfinished() {
+        call.backend.generator.cancel(&key).await?;
+        // The key is gone, so the call must not fail.
+        let _ = call.backend.lifecycle.remove_entry(key.name()).await;
+        now_ms()
+    } else {
+        call.backend.lifecycle.delete(&key, Duration::from_millis(days as u64 * DAY_MS)).await?
+    };
     Ok(
         json!({"KeyId": arn, "DeletionDate": timestamp(at_ms), "KeyState": "PendingDeletion", "PendingWindowInDays": days}),
     )

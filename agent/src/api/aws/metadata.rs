@@ -71,6 +71,7 @@ fn kind(key: &Key) -> Value {
 pub(super) async fn describe(call: &Call<'_>, Target { key, arn }: &Target) -> Result<Value> {
     let labels = call.backend.lifecycle.labels(key.name()).await?;
     let state = match (key.is_deleted(), key.is_enabled()) {
+        _ if key.is_unfinished() => "Creating",
         (true, _) => "PendingDeletion",
         (false, true) => "Enabled",
         (false, false) => "Disabled",
@@ -96,6 +97,7 @@ pub(super) async fn describe(call: &Call<'_>, Target { key, arn }: &Target) -> R
 
 pub(super) async fn public_key(call: &Call<'_>) -> Result<Value> {
     let target = call.key("KeyId", Age::Fresh).await?;
+    target.check_finished()?;
     let public = target.key.verifying_key(target.key.current).filter(|_| target.key.purpose() == KeyPurpose::Sign);
     let Some(Ok(public)) = public.map(to_spki_der) else {
         return unsupported(format!("{} has no public key", target.arn));

@@ -58,7 +58,9 @@ impl http::Api for Api {
         let admitted = parameters::admit(AWS, operation, &[], Fields::parse(&body)?).map_err(Error::refused)?;
         // That one works while the cluster is down.
         let root = if operation == "GenerateRandom" { String::new() } else { backend.root().await? };
-        let call = Call { backend, root, fields: admitted.fields.clone(), account, arn: account.kms_prefix() };
+        let invocation = request.header("amz-sdk-invocation-id");
+        let call =
+            Call { backend, root, fields: admitted.fields.clone(), account, arn: account.kms_prefix(), invocation };
         let result = dispatch(&call, operation).await?;
         admitted.finish();
         Ok(respond(200, &result))

@@ -163,17 +163,37 @@ fn rules(key: &VerifiedKey, aliases: &Aliases) -> Section {
         .schedules
         .iter()
         .map(|one| text(format!("Scheduled: {} at {} UTC", one.planned.name(), utc(one.at_ms))).toned(Tone::Warning));
-    let imported = (view.id.origin() == KeyOrigin::Imported)
-        .then(|| text("Imported: the private key of version 1 was once whole.").toned(Tone::Warning));
     Section::table(
         "Rules",
         &["Kind", "Signs", "Class", "Rotated every", "Refreshed every", "Created by", "Aliases", "Tags"],
         [row],
         "",
     )
-    .with(imported)
+    .with(origins(key))
     .with(schedules)
     .with([text("Audit records").linked("/audit", [("key", name)]), text("Events").linked("/events", [("key", name)])])
+}
+
+/// Which versions were imported, and at which threshold those of an RSA key were generated.
+fn origins(key: &VerifiedKey) -> Vec<Cell> {
+    let mut imported = Vec::new();
+    let mut generated: BTreeMap<usize, Vec<KeyVersion>> = BTreeMap::new();
+    for version in key.view.versions.iter().filter(|one| !matches!(one.state, KeyState::Pending | KeyState::Failed)) {
+        if let Some(threshold) = version.certificate.as_ref().and_then(|one| one.core.rsa_generation_threshold()) {
+            generated.entry(threshold.get()).or_default().push(version.number);
+        } else if key.view.origin_of(version.number) == KeyOrigin::Imported {
+            imported.push(version.number);
+        }
+    }
+    let imported = (!imported.is_empty()).then(|| {
+        let versions = cell::version_ranges(imported.iter().copied());
+        text(format!("Imported: the private key of version {versions} was once whole.")).toned(Tone::Warning)
+    });
+    let generated = generated.into_iter().map(|(threshold, versions)| {
+        let versions = cell::version_ranges(versions.into_iter());
+        text(format!("Generated at threshold {threshold}: the private key of version {versions} was never whole."))
+    });
+    imported.into_iter().chain(generated).collect()
 }
 
 fn deletion_rules(heading: &'static str, key: &VerifiedKey, status: &DeletionStatus) -> Section {

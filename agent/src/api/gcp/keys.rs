@@ -8,13 +8,12 @@ use serde_json::{Value, json};
 use symbolon_client::catalog::EntryChange;
 use symbolon_client::{KeyPurpose, now_ms};
 use symbolon_protocol::date::rfc3339_ms;
-use symbolon_protocol::suite::NO_RSA;
 
 use super::call::{Call, enumerated, page};
 use super::error::{Code, Error, Result, invalid, precondition};
 use super::properties::{
-    ALGORITHMS, DAY, DEFAULT_DESTROY_AFTER, DESTROY_AFTER_TAG, PROTECTION, PURPOSES, RSA_ALGORITHMS, SUITES, algorithm,
-    destroy_after, purpose_name,
+    ALGORITHMS, DAY, DEFAULT_DESTROY_AFTER, DESTROY_AFTER_TAG, PROTECTION, PURPOSES, RSA_ALGORITHMS, RSA_SCHEME_TAG,
+    SUITES, algorithm, destroy_after, parse_rsa_algorithm, purpose_name,
 };
 use super::resources::{CryptoKey, Ring, check_id};
 use super::{rings, versions};
@@ -74,15 +73,15 @@ fn relabel(fields: &Fields, before: BTreeMap<String, String>) -> Result<EntryCha
 fn template(call: &Call<'_>) -> Result<Template> {
     let versions = call.body.object("versionTemplate")?;
     enumerated(&versions, "protectionLevel", &[(1, PROTECTION)])?;
-    if matches!(enumerated(&versions, "algorithm", &RSA_ALGORITHMS), Ok(Some(_))) {
-        return invalid(NO_RSA);
-    }
     let named = enumerated(&call.body, "purpose", &PURPOSES)?;
-    let algorithm = enumerated(&versions, "algorithm", &ALGORITHMS)?;
+    let algorithm = enumerated(&versions, "algorithm", &[ALGORITHMS, RSA_ALGORITHMS].concat())?;
     let mut template = Template::new(KeyPurpose::Encrypt);
     if let Some((_, suite)) = SUITES.into_iter().find(|(name, _)| algorithm == Some(name)) {
         template.purpose = KeyPurpose::Sign;
         template.suite = suite;
+    } else if let Some((scheme, size)) = algorithm.and_then(parse_rsa_algorithm) {
+        template.set_rsa(size);
+        template.tag(RSA_SCHEME_TAG, scheme.name());
     } else if let Some(bits) = algorithm.and_then(|name| name.strip_prefix("HMAC_SHA")) {
         template.purpose = KeyPurpose::Derive;
         template.tag(BITS_TAG, bits);
@@ -103,17 +102,24 @@ pub(super) async fn create(call: &Call<'_>, ring: &Ring) -> Result<Value> {
     check_id(id)?;
     let name = ring.scope.name(id)?;
     let mut template = template(call)?;
-    let labels = relabel(&call.body, BTreeMap::new())?;
+    relabel(&call.body, BTreeMap::new())?;
     let next_ms;
     (template.rotate_every_ms, next_ms) = rotation(&call.body, template.purpose)?;
     ring.scope.mark(id, &name, &mut template);
-    if call.backend.key(&name, Age::Fresh).await?.is_some() {
+    if call.backend.key_with_job(&name, Age::Fresh).await?.is_some_and(|key| !key.has_failed()) {
         return Err(Error::new(
             Code::AlreadyExists,
             format!("CryptoKey {}/cryptoKeys/{id} already exists.", ring.resource),
         ));
     }
     rings::get(call, ring).await?;
+    // A key that was never generated may have left labels.
+    let labels = relabel(&call.body, call.backend.lifecycle.labels(&name).await?)?;
+    if template.rsa_size.is_some() {
+        // The labels come first, because a repeat is refused once the job has begun.
+        call.backend.lifecycle.change_entry(&name, labels).await?;
+        return describe(call, &ring.holding(call.backend.generator.begin(&name, template).await?)).await;
+    }
     let key = ring.holding(call.backend.generator.create(&name, template).await?);
     call.backend.lifecycle.change_entry(&name, labels).await?;
     call.backend.lifecycle.rotate_at(&key.key, next_ms).await?;

@@ -159,10 +159,13 @@ async fn route(call: &Call<'_>, method: &str, path: &[&str], verb: &str) -> Resu
     };
     let is_use = matches!(verb, "encrypt" | "asymmetricSign" | "macSign" | "macVerify");
     let mut key = ring.key(call, id, if is_use { Age::Recent } else { Age::Fresh }).await?;
-    if is_use && key.version(number).is_err() {
+    if is_use && key.version(number).and_then(|version| versions::check_generated(&key, version)).is_err() {
         key = ring.key(call, id, Age::Fresh).await?;
     }
     let version = key.version(number)?;
+    if is_use || path == ["publicKey"] {
+        versions::check_generated(&key, version)?;
+    }
     match (method, path, verb) {
         ("POST", [], "encrypt") => Box::pin(crypto::encrypt(call, &key, Some(version))).await,
         ("POST", [], "decrypt") => invalid("decrypting takes the name of the key: the ciphertext names its version"),

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use symbolon_client::{KeyPurpose, KeySuite, RsaScheme};
 use symbolon_protocol::id::KeyVersion;
+use symbolon_protocol::suite::RsaSize;
 
 use super::error::{Result, precondition};
 use crate::backend::Key;
@@ -36,7 +37,7 @@ pub(super) const RSA_ALGORITHMS: [(i64, &str); 8] = [
     (7, "RSA_SIGN_PKCS1_4096_SHA256"),
     (16, "RSA_SIGN_PKCS1_4096_SHA512"),
 ];
-const RSA_SCHEME_TAG: &str = "gcp.rsa-scheme";
+pub(super) const RSA_SCHEME_TAG: &str = "gcp.rsa-scheme";
 pub(super) const DESTROY_AFTER_TAG: &str = "gcp.destroy-after";
 pub(super) const DAY: u64 = 86_400;
 pub(super) const DEFAULT_DESTROY_AFTER: u64 = 30 * DAY;
@@ -51,16 +52,21 @@ pub(super) fn rsa_scheme(key: &Key) -> Result<Option<RsaScheme>> {
     }
 }
 
+fn rsa_algorithm(scheme: RsaScheme, bits: u32) -> String {
+    format!("RSA_SIGN_{}_{bits}_SHA{}", if scheme.is_pss() { "PSS" } else { "PKCS1" }, scheme.digest_bytes() * 8)
+}
+
+/// The scheme and size that one of [`RSA_ALGORITHMS`] stands for.
+pub(super) fn parse_rsa_algorithm(name: &str) -> Option<(RsaScheme, RsaSize)> {
+    let mut all = RsaScheme::ALL.iter().flat_map(|scheme| RsaSize::ALL.iter().map(|size| (*scheme, *size)));
+    all.find(|(scheme, size)| rsa_algorithm(*scheme, size.bits()) == name)
+}
+
 pub(super) fn algorithm(key: &Key, version: KeyVersion) -> String {
     match key.purpose() {
         KeyPurpose::Sign if key.suite() == KeySuite::Rsa => {
-            let name = rsa_scheme(key).ok().flatten().zip(key.rsa_bits(version)).map(|(scheme, bits)| {
-                format!(
-                    "RSA_SIGN_{}_{bits}_SHA{}",
-                    if scheme.is_pss() { "PSS" } else { "PKCS1" },
-                    scheme.digest_bytes() * 8
-                )
-            });
+            let bits = key.rsa_bits(version).or_else(|| key.rsa_bits(key.current));
+            let name = rsa_scheme(key).ok().flatten().zip(bits).map(|(scheme, bits)| rsa_algorithm(scheme, bits));
             let is_known = |name: &String| RSA_ALGORITHMS.iter().any(|(_, known)| known == name);
             name.filter(is_known).unwrap_or_else(|| "CRYPTO_KEY_VERSION_ALGORITHM_UNSPECIFIED".to_owned())
         }

@@ -1,6 +1,9 @@
 //! Key rings and keys, as a request names them.
 
+use symbolon_client::KeySuite;
 use symbolon_protocol::id::KeyVersion;
+use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::state::view::VersionView;
 
 use super::call::Call;
 use super::error::{Code, Error, Result, invalid};
@@ -35,7 +38,7 @@ impl Ring {
 
     pub(super) async fn key(&self, call: &Call<'_>, id: &str, age: Age) -> Result<CryptoKey> {
         let resource = format!("{}/cryptoKeys/{id}", self.resource);
-        match call.backend.key(&self.scope.name(id)?, age).await? {
+        match call.backend.key_with_job(&self.scope.name(id)?, age).await? {
             Some(key) => Ok(CryptoKey { key, resource }),
             None => Err(Error::new(Code::NotFound, format!("CryptoKey {resource} not found."))),
         }
@@ -49,12 +52,21 @@ pub(super) struct CryptoKey {
 }
 
 impl CryptoKey {
+    /// The finished versions. An RSA key also shows those that are being generated or have failed.
+    pub(super) fn versions(&self) -> impl Iterator<Item = &VersionView> {
+        self.key.view.versions.iter().filter(|one| match one.state {
+            KeyState::Pending => self.key.job.is_some_and(|job| job.version == one.number),
+            KeyState::Failed => self.key.suite() == KeySuite::Rsa,
+            _ => true,
+        })
+    }
+
     pub(super) fn version(&self, number: &str) -> Result<KeyVersion> {
         let version = number
             .parse()
             .ok()
             .and_then(backend::version)
-            .filter(|version| self.key.versions().any(|one| one.number == *version));
+            .filter(|version| self.versions().any(|one| one.number == *version));
         version.ok_or_else(|| {
             Error::new(Code::NotFound, format!("CryptoKeyVersion {} not found.", self.version_resource(number)))
         })
@@ -66,7 +78,7 @@ impl CryptoKey {
 
     /// After a change.
     pub(super) async fn reloaded(&self, call: &Call<'_>) -> Result<Self> {
-        let key = call.backend.key(self.key.name(), Age::Fresh).await?.unwrap_or_else(|| self.key.clone());
+        let key = call.backend.key_with_job(self.key.name(), Age::Fresh).await?.unwrap_or_else(|| self.key.clone());
         Ok(Self { key, resource: self.resource.clone() })
     }
 }

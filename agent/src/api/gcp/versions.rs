@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
-use symbolon_client::KeyPurpose;
 use symbolon_client::deletion::scheduled_steps;
+use symbolon_client::{KeyPurpose, KeySuite};
 use symbolon_protocol::date::rfc3339_ms;
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
@@ -23,6 +23,9 @@ use crate::base::fields::extend;
 const ENABLED: &str = "ENABLED";
 const DISABLED: &str = "DISABLED";
 const DESTROY_SCHEDULED: &str = "DESTROY_SCHEDULED";
+const PENDING_GENERATION: &str = "PENDING_GENERATION";
+const GENERATION_FAILED: &str = "GENERATION_FAILED";
+const STATES: [&str; 6] = [ENABLED, DISABLED, DESTROY_SCHEDULED, "DESTROYED", PENDING_GENERATION, GENERATION_FAILED];
 
 /// What decides, beside their states, which versions of a key the holders would use.
 struct Usable {
@@ -52,11 +55,23 @@ fn is_usable(key: &Key, usable: &Usable, version: KeyVersion) -> bool {
 fn state(key: &Key, usable: &Usable, version: KeyVersion) -> &'static str {
     match key.state(version) {
         Some(KeyState::Destroyed) => "DESTROYED",
+        Some(KeyState::Pending) => PENDING_GENERATION,
+        Some(KeyState::Failed) => GENERATION_FAILED,
         Some(KeyState::Destroying) => DESTROY_SCHEDULED,
         _ if is_usable(key, usable, version) => ENABLED,
         _ if key.deletion_ms(Some(version)).is_some() => DESTROY_SCHEDULED,
         _ => DISABLED,
     }
+}
+
+/// Refuses the use of a version that has no key material.
+pub(super) fn check_generated(key: &CryptoKey, version: KeyVersion) -> Result<()> {
+    let state = match key.key.state(version) {
+        Some(KeyState::Pending) => PENDING_GENERATION,
+        Some(KeyState::Failed) => GENERATION_FAILED,
+        _ => return Ok(()),
+    };
+    precondition(format!("{} is not enabled, current state is: {state}.", key.version_resource(version)))
 }
 
 fn shown(crypto_key: &CryptoKey, usable: &Usable, version: &VersionView) -> Value {
@@ -66,8 +81,16 @@ fn shown(crypto_key: &CryptoKey, usable: &Usable, version: &VersionView) -> Valu
     let origin_time = if key.is_imported(version.number) { "importTime" } else { "generateTime" };
     let mut shown = json!({
         "name": crypto_key.version_resource(version.number), "state": state, "algorithm": algorithm(key, version.number),
-        "protectionLevel": PROTECTION, "createTime": time, origin_time: time,
+        "protectionLevel": PROTECTION, "createTime": time,
     });
+    match state {
+        PENDING_GENERATION => {}
+        GENERATION_FAILED => {
+            let reason = format!("it was cancelled, or its attempts failed: see `symbolon key show {}`", key.name());
+            extend(&mut shown, json!({"generationFailureReason": reason}));
+        }
+        _ => extend(&mut shown, json!({origin_time: time})),
+    }
     if let Some(at_ms) = key.deletion_ms(Some(version.number)) {
         let field = if state == DESTROY_SCHEDULED { "destroyTime" } else { "destroyEventTime" };
         extend(&mut shown, json!({field: rfc3339_ms(at_ms)}));
@@ -84,12 +107,10 @@ pub(super) async fn list(call: &Call<'_>, key: &CryptoKey) -> Result<Value> {
     let usable = &Usable::of(call, &key.key).await?;
     let filter = call.query.text("filter")?.unwrap_or_default().replace([' ', '"'], "");
     let only = filter.strip_prefix("state").and_then(|rest| rest.strip_prefix(['=', ':']));
-    if !filter.is_empty()
-        && !only.is_some_and(|only| [ENABLED, DISABLED, DESTROY_SCHEDULED, "DESTROYED"].contains(&only))
-    {
+    if !filter.is_empty() && !only.is_some_and(|only| STATES.contains(&only)) {
         return invalid("the only supported filter is `state=STATE`");
     }
-    let wanted = key.key.versions().filter(|one| only.is_none_or(|only| only == state(&key.key, usable, one.number)));
+    let wanted = key.versions().filter(|one| only.is_none_or(|only| only == state(&key.key, usable, one.number)));
     let mut all: Vec<_> = wanted.map(|one| (one.number.to_string(), shown(key, usable, one))).collect();
     match call.query.text("orderBy")?.unwrap_or_default() {
         "" | "name" => {}
@@ -101,6 +122,9 @@ pub(super) async fn list(call: &Call<'_>, key: &CryptoKey) -> Result<Value> {
 
 pub(super) async fn create(call: &Call<'_>, before: &CryptoKey) -> Result<Value> {
     enumerated(&call.body, "state", &[(1, ENABLED)])?;
+    if before.key.suite() == KeySuite::Rsa {
+        return Box::pin(begin_rsa(call, before)).await;
+    }
     let usable = &Usable::of(call, &before.key).await?;
     let key = match usable.suspended && !before.key.is_deleted() {
         true => rotate_disabled(call, &before.key, usable).await?,
@@ -108,6 +132,22 @@ pub(super) async fn create(call: &Call<'_>, before: &CryptoKey) -> Result<Value>
     };
     let key = CryptoKey { key, resource: before.resource.clone() };
     get(call, &key, key.key.current).await
+}
+
+/// Each call stands for a version of its own, so one that finds a job running is refused.
+async fn begin_rsa(call: &Call<'_>, before: &CryptoKey) -> Result<Value> {
+    if let Some(job) = before.key.job {
+        let pending = before.version_resource(job.version);
+        return precondition(format!("{pending} is {PENDING_GENERATION}: wait until it is {ENABLED}, or destroy it"));
+    }
+    if before.key.has_failed() {
+        return precondition(format!(
+            "the first version of {} was never generated: create the key again",
+            before.resource
+        ));
+    }
+    let version = call.backend.generator.begin_rotation(&before.key).await?;
+    get(call, &before.reloaded(call).await?, version).await
 }
 
 /// A suspended key does not rotate. It is resumed, and the minimum keeps its old versions disabled. Below state
@@ -208,6 +248,13 @@ pub(super) async fn destroy(call: &Call<'_>, crypto_key: &CryptoKey, version: Ke
     let lifecycle = &call.backend.lifecycle;
     let usable = &Usable::of(call, key).await?;
     let now = state(key, usable, version);
+    if now == PENDING_GENERATION {
+        call.backend.generator.cancel(key).await?;
+    }
+    // Such a version has nothing to destroy.
+    if matches!(now, PENDING_GENERATION | GENERATION_FAILED) {
+        return get(call, &crypto_key.reloaded(call).await?, version).await;
+    }
     if !matches!(now, ENABLED | DISABLED) {
         return precondition(format!("{} is {now}", crypto_key.version_resource(version)));
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use cryptoki_sys::{
     CK_MECHANISM_TYPE, CKR_DATA_LEN_RANGE, CKR_DEVICE_ERROR, CKR_FUNCTION_REJECTED, CKR_KEY_HANDLE_INVALID,
-    CKR_TOKEN_WRITE_PROTECTED,
+    CKR_PENDING, CKR_TOKEN_WRITE_PROTECTED,
 };
 use serde::Serialize;
 use symbolon_client::format::any::from_spki_der;
@@ -90,7 +90,7 @@ impl Tokens {
                 reply(peer, "verify", async { verify(&public_key, mechanism, data, &signature).map_err(refusal) }).await
             }
             Request::Generate { slot, mechanism, public, private } => {
-                let generate = async { store()?.generate(slot, mechanism, &public, &private, &offered().await?).await };
+                let generate = async { store()?.generate(slot, mechanism, public, private, &offered().await?).await };
                 reply(peer, "generate", generate).await
             }
             Request::Create { slot, template } => {
@@ -175,7 +175,7 @@ async fn reply<T: Serialize>(
 
 fn judge<T>(result: &Result<T, Refusal>) -> Option<Outcome> {
     Some(match result {
-        Ok(_) => Outcome::Ok,
+        Ok(_) | Err(Refusal { code: CKR_PENDING, .. }) => Outcome::Ok,
         Err(Refusal { code: CKR_DEVICE_ERROR, .. }) => Outcome::Failed,
         Err(Refusal { .. }) => Outcome::Refused,
     })

@@ -73,7 +73,7 @@ impl Kind {
                     CKM_SHA512_RSA_PKCS_PSS,
                 ],
                 flags: CKF_SIGN,
-                generation: None,
+                generation: Some(CKM_RSA_PKCS_KEY_PAIR_GEN),
             }),
             Algorithm::Bip340 | Algorithm::Ed25519MlDsa65 => None,
         }
@@ -103,6 +103,11 @@ impl Key {
             signature_bytes: public_key.rsa_bits().map_or(64, |_| public_key.as_bytes().len()),
         };
         Ok(Self { signer, public_key, is_generated, attributes })
+    }
+
+    /// Whether programs may change it, if it is below their prefix. They never could change an imported RSA key.
+    pub(super) fn is_changeable(&self) -> bool {
+        self.is_generated || self.public_key.suite() != KeySuite::Rsa
     }
 
     /// The key's PKCS#11 URI (RFC 7512).
@@ -257,7 +262,10 @@ pub(super) fn tokens(keys: &[Key], certificates: &[Certificate], stored: Option<
             objects.extend([private].into_iter().chain(shown(Part::Public)).chain(certificate));
         }
         let others = certificates.iter().filter(|one| !is_leaf(one) && !own.iter().any(|key| one.certifies(key)));
-        objects.extend(others.map(Certificate::object));
+        // The module lists an empty RSA token last.
+        if !own.is_empty() || suite != KeySuite::Rsa {
+            objects.extend(others.map(Certificate::object));
+        }
         objects.extend(stored.into_iter().flat_map(|stored| stored.certificates(kind.slot)));
         let generation =
             stored.and(kind.generation).map(|mechanism| (mechanism, kind.flags & !CKF_SIGN | CKF_GENERATE_KEY_PAIR));

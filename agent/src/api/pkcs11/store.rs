@@ -1,6 +1,6 @@
 //! The objects that programs make, below the prefix of `--pkcs11-generate`.
 //!
-//! A program may change a label, and use one twice, so keys and certificates get random names. What it calls them is in the catalog
+//! A program may change a label, and use one twice, so keys and certificates get names that mean nothing. What it calls them is in the catalog
 //! entry of that name: each attribute in a label `pkcs11.PART.VERSION.ATTRIBUTE`, in base64. So after a rotation, an id that a
 //! certificate or a DNSKEY record goes with does not lead to another key.
 
@@ -12,17 +12,19 @@ use std::time::Duration;
 use cryptoki_sys::*;
 use symbolon_client::catalog::EntryChange;
 use symbolon_client::deletion::DeletionRules;
-use symbolon_client::{Error, KeyPurpose, Name, now_ms};
-use symbolon_pkcs11::wire::{Attributes, Object, Refusal};
+use symbolon_client::{Error, KeyPurpose, KeySuite, Name, now_ms};
+use symbolon_pkcs11::wire::{Attributes, CALL_ID, Object, Refusal};
 use symbolon_protocol::date::rfc3339;
 use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::limits::NAME_BYTES;
+use symbolon_protocol::suite::RsaSize;
 use tokio::sync::Mutex;
 
 use super::objects::{Certificate, Key, Kind, modifiable};
 use super::refusal;
 use super::template::{self, NAMES, refuse};
-use crate::backend::{self, Age, Backend, MAX_KEYS, Template, log_refusal};
+use crate::backend::{self, Age, Awaited, Backend, MAX_KEYS, Template, log_refusal};
 use crate::base::fields::{PADDED, base64, decode};
 use crate::base::random::random;
 use crate::engines::catalog::{Labels, entries};
@@ -121,7 +123,7 @@ impl Stored {
     /// None if a program has destroyed it. A key outside the prefix cannot be changed.
     pub(super) fn key_object(&self, key: &Key, part: Part) -> Option<Object> {
         let name = &key.signer.key;
-        if !name.starts_with(&self.prefix) {
+        if !name.starts_with(&self.prefix) || !key.is_changeable() {
             return Some(part.of(key));
         }
         let labels = self.entries.get(name);
@@ -166,14 +168,28 @@ impl Store {
         })
     }
 
-    /// Adds an entry under a new name.
-    async fn add(&self, labels: &Labels) -> Result<Name, Error> {
+    fn random_name(&self) -> Result<Name, Error> {
         let name = Name::new(&format!("{}{}", self.prefix, hex::encode(random(RANDOM_BYTES))));
-        let name = name.map_err(|error| Error::new(ErrorCode::InvalidArgument, error.to_string()))?;
+        name.map_err(|error| Error::new(ErrorCode::InvalidArgument, error.to_string()))
+    }
+
+    /// The name for an RSA key. A program that is started again finds its job by the label and id of the private key. Without those,
+    /// only the requests of one call share a job.
+    async fn rsa_name(&self, private: &Attributes, call_id: Option<Vec<u8>>) -> Result<Name, Error> {
+        let names = [CKA_LABEL, CKA_ID].map(|kind| private.get(&kind).map(hex::encode).unwrap_or_default());
+        let request = match call_id {
+            _ if names.iter().any(|name| !name.is_empty()) => names.join(" ").into_bytes(),
+            Some(call_id) => call_id,
+            None => return self.random_name(),
+        };
+        let is_spent = |_: &backend::Key, awaited: Awaited| !awaited.is_recent();
+        self.backend.generator.name_for((&self.prefix, 2 * RANDOM_BYTES), &request, is_spent).await
+    }
+
+    async fn add(&self, name: &Name, labels: &Labels) -> Result<(), Error> {
         // The identity would not see a key that it may not sign with.
         self.backend.authorise("sign", name.as_str()).await?;
-        self.change(&name, labels.iter().map(|(label, value)| (label.clone(), Some(value.clone())))).await?;
-        Ok(name)
+        self.change(name, labels.iter().map(|(label, value)| (label.clone(), Some(value.clone())))).await
     }
 
     async fn change(&self, name: &Name, labels: impl Iterator<Item = (String, Option<String>)>) -> Result<(), Error> {
@@ -205,7 +221,8 @@ impl Store {
         for (name, labels) in &entries {
             let since_ms = labels.get(GENERATED).and_then(|at_ms| at_ms.parse().ok()).unwrap_or(0);
             let is_abandoned = now_ms().saturating_sub(since_ms) > GENERATION_MS;
-            if self.backend.key(name, Age::Fresh).await?.map_or(is_abandoned, |key| key.is_destroyed()) {
+            let key = self.backend.key_with_job(name, Age::Fresh).await?.filter(|key| !key.has_failed());
+            if key.map_or(is_abandoned, |key| key.is_destroyed()) {
                 self.backend.lifecycle.remove_entry(name).await?;
                 removed += 1;
             }
@@ -213,13 +230,69 @@ impl Store {
         Ok(entries.len() - removed < KEYS)
     }
 
+    /// Adds the entry of a new key, if there is room.
+    async fn add_key(&self, name: &Name, labels: &Labels, offered: &[Key]) -> Result<(), Refusal> {
+        let _turn = self.adding.lock().await;
+        if offered.len() >= MAX_KEYS || !Box::pin(self.has_room_for_key()).await.map_err(refusal)? {
+            return refuse(
+                CKR_DEVICE_MEMORY,
+                format!("at most {KEYS} keys can be under `{}`, and at most {MAX_KEYS} are offered", self.prefix),
+            );
+        }
+        self.add(name, labels).await.map_err(refusal)
+    }
+
+    /// Removes the entry of a key that will never come.
+    async fn or_remove(&self, name: &Name, created: Result<backend::Key, Error>) -> Result<backend::Key, Refusal> {
+        if created.as_ref().is_err_and(is_final) {
+            let _ = self.backend.lifecycle.remove_entry(name).await;
+        }
+        created.map_err(|error| match refusal(error) {
+            // The queue of RSA generations is full.
+            Refusal { code: CKR_DATA_LEN_RANGE, message } => Refusal { code: CKR_DEVICE_MEMORY, message },
+            other => other,
+        })
+    }
+
+    /// Begins or finds the job of an RSA key, and waits a while. `CKR_PENDING` makes the module ask again.
+    async fn provide_rsa(
+        &self,
+        name: &Name,
+        size: RsaSize,
+        labels: &Labels,
+        offered: &[Key],
+    ) -> Result<backend::Key, Refusal> {
+        let generator = &self.backend.generator;
+        let mut template = Template::new(KeyPurpose::Sign);
+        template.set_rsa(size);
+        let found = self.backend.key_with_job(name, Age::Fresh).await.map_err(refusal)?;
+        if let Some(key) = found.filter(|key| !key.has_failed()) {
+            template.check_same(&key).map_err(refusal)?;
+            generator.mark(name, KeyVersion::FIRST).await.map_err(refusal)?;
+        } else {
+            self.add_key(name, labels, offered).await?;
+            generator.mark(name, KeyVersion::FIRST).await.map_err(refusal)?;
+            match generator.join(name, template).await {
+                // The entry is that of the call which came first.
+                Err(error) if error.code() == ErrorCode::AlreadyExists => return Err(refusal(error)),
+                begun => self.or_remove(name, begun).await?,
+            };
+        }
+        let key = match generator.wait(name, KeyVersion::FIRST).await {
+            Ok(Some(key)) => key,
+            Ok(None) => return Err(Refusal { code: CKR_PENDING, message: format!("generating RSA key `{name}`") }),
+            Err(error) => return Err(Refusal { code: CKR_FUNCTION_FAILED, ..refusal(error) }),
+        };
+        generator.hand_over(name).await.map(|()| key).map_err(refusal)
+    }
+
     /// The names are stored first, so that no key appears without them.
     pub(super) async fn generate(
         &self,
         slot: CK_SLOT_ID,
         mechanism: CK_MECHANISM_TYPE,
-        public: &Attributes,
-        private: &Attributes,
+        mut public: Attributes,
+        mut private: Attributes,
         offered: &[Key],
     ) -> Result<[Object; 2], Refusal> {
         // GnuTLS generates with the mechanism that signs.
@@ -228,30 +301,29 @@ impl Store {
         else {
             return refuse(
                 CKR_MECHANISM_INVALID,
-                "keys are generated on the token of their suite: ecdsa-p256 or ed25519",
+                "keys are generated on the token of their suite: ecdsa-p256, ed25519 or rsa",
             );
         };
-        let public = template::of_key(public, CKO_PUBLIC_KEY, suite, &kind)?;
-        let private = template::of_key(private, CKO_PRIVATE_KEY, suite, &kind)?;
+        let call_id = private.remove(&CALL_ID);
+        let rsa_size =
+            (suite == KeySuite::Rsa).then(|| template::take_rsa_size(&mut public, &mut private)).transpose()?;
+        let public = template::of_key(&public, CKO_PUBLIC_KEY, suite, &kind)?;
+        let private = template::of_key(&private, CKO_PRIVATE_KEY, suite, &kind)?;
         [&public, &private].into_iter().try_for_each(|names| self.check_free(names, offered))?;
-        let turn = self.adding.lock().await;
-        if offered.len() >= MAX_KEYS || !Box::pin(self.has_room_for_key()).await.map_err(refusal)? {
-            return refuse(
-                CKR_DEVICE_MEMORY,
-                format!("at most {KEYS} keys can be under `{}`, and at most {MAX_KEYS} are offered", self.prefix),
-            );
-        }
+        let name =
+            if rsa_size.is_some() { Box::pin(self.rsa_name(&private, call_id)).await } else { self.random_name() };
+        let name = name.map_err(refusal)?;
         let mut labels =
             Labels::from_iter(Part::Public.encode(FIRST, &public).chain(Part::Private.encode(FIRST, &private)));
         labels.insert(GENERATED.to_owned(), now_ms().to_string());
-        let name = self.add(&labels).await.map_err(refusal)?;
-        drop(turn);
-        let created =
-            Box::pin(self.backend.generator.create(&name, Template { suite, ..Template::new(KeyPurpose::Sign) })).await;
-        if created.as_ref().is_err_and(is_final) {
-            let _ = self.backend.lifecycle.remove_entry(&name).await;
-        }
-        let key = created.map_err(refusal)?;
+        let key = match rsa_size {
+            Some(size) => Box::pin(self.provide_rsa(&name, size, &labels, offered)).await?,
+            None => {
+                self.add_key(&name, &labels, offered).await?;
+                let template = Template { suite, ..Template::new(KeyPurpose::Sign) };
+                self.or_remove(&name, Box::pin(self.backend.generator.create(&name, template)).await).await?
+            }
+        };
         let Some(key) = key.any_active().and_then(|active| Key::of(&key, active).ok()) else {
             return refuse(CKR_DEVICE_ERROR, format!("key `{name}` was created, but is not active yet"));
         };
@@ -278,7 +350,8 @@ impl Store {
         }
         let mut labels = Labels::from([(CERTIFICATE.to_owned(), base64(value)), (SLOT.to_owned(), slot.to_string())]);
         labels.extend(Part::Certificate.encode(FIRST, &names));
-        let name = self.add(&labels).await.map_err(refusal)?;
+        let name = self.random_name().map_err(refusal)?;
+        self.add(&name, &labels).await.map_err(refusal)?;
         Ok(Part::Certificate.named(certificate.object(), name.as_str(), FIRST, Some(&labels)))
     }
 
@@ -303,6 +376,7 @@ impl Store {
             key.purpose() == KeyPurpose::Sign
                 && key.current.get() == version
                 && Kind::of(key.suite()).is_some_and(|kind| kind.generation.is_some())
+                && (key.suite() != KeySuite::Rsa || !key.is_imported(key.current))
         };
         let key = Box::pin(self.backend.key(&name, Age::Fresh)).await.map_err(refusal)?.filter(is_shown);
         if key.is_some() { Ok(Target { part, name, version, key }) } else { gone() }

@@ -4,7 +4,7 @@
 use cryptoki_sys::*;
 use symbolon_client::KeySuite;
 use symbolon_pkcs11::wire::{Attributes, Object, Refusal};
-use symbolon_protocol::suite::VerifyingKey;
+use symbolon_protocol::suite::{RsaSize, VerifyingKey};
 use x509_cert::der::Decode as _;
 use x509_cert::der::asn1::OctetString;
 
@@ -112,6 +112,28 @@ pub(super) fn of_key(
     })
 }
 
+fn integer(bytes: Vec<u8>) -> Vec<u8> {
+    bytes.into_iter().skip_while(|byte| *byte == 0).collect()
+}
+
+/// Takes the size and the exponent of a new RSA key out of its templates. Some programs state them in both.
+pub(super) fn take_rsa_size(public: &mut Attributes, private: &mut Attributes) -> Result<RsaSize, Refusal> {
+    let exponents = [public.remove(&CKA_PUBLIC_EXPONENT), private.remove(&CKA_PUBLIC_EXPONENT)];
+    if exponents.into_iter().flatten().any(|exponent| integer(exponent) != VerifyingKey::RSA_EXPONENT) {
+        return refuse(CKR_ATTRIBUTE_VALUE_INVALID, "the public exponent of an RSA key must be 65537");
+    }
+    let Some(bits) = public.remove(&CKA_MODULUS_BITS) else {
+        return refuse(CKR_TEMPLATE_INCOMPLETE, "the public key's template has no CKA_MODULUS_BITS");
+    };
+    if private.remove(&CKA_MODULUS_BITS).is_some_and(|other| other != bits) {
+        return refuse(CKR_TEMPLATE_INCONSISTENT, "the templates differ in CKA_MODULUS_BITS");
+    }
+    match RsaSize::ALL.iter().find(|size| is_number(&bits, size.bits().into())) {
+        Some(size) => Ok(*size),
+        None => refuse(CKR_KEY_SIZE_RANGE, "an RSA key is generated with 2048, 3072 or 4096 bits"),
+    }
+}
+
 /// The public key that a program gives in order to verify with it.
 pub(super) fn session_key(slot: CK_SLOT_ID, mut template: Attributes) -> Result<Object, Refusal> {
     let Some((suite, kind)) = Kind::all().find(|(_, kind)| kind.slot == slot) else {
@@ -122,7 +144,6 @@ pub(super) fn session_key(slot: CK_SLOT_ID, mut template: Attributes) -> Result<
     let needed: &[_] = if suite == KeySuite::Rsa { &[CKA_MODULUS, CKA_PUBLIC_EXPONENT] } else { &[CKA_EC_POINT] };
     let is_complete = needed.iter().all(|attribute| template.contains_key(attribute));
     let mut take = |attribute| template.remove(&attribute).unwrap_or_default();
-    let integer = |bytes: Vec<u8>| Vec::from_iter(bytes.into_iter().skip_while(|byte| *byte == 0));
     let modulus = integer(take(CKA_MODULUS));
     let exponent = integer(take(CKA_PUBLIC_EXPONENT));
     let point = take(CKA_EC_POINT);
@@ -199,6 +220,18 @@ mod tests {
         assert_eq!(verdict(CKA_END_DATE, b'2'), Err(CKR_ATTRIBUTE_VALUE_INVALID));
         assert_eq!(verdict(CKA_ALLOWED_MECHANISMS, 1), Err(CKR_ATTRIBUTE_TYPE_INVALID));
         assert_eq!(verdict(CKA_DERIVE, 1), Ok(vec![CKA_LABEL]));
+    }
+
+    #[test]
+    fn a_new_rsa_key_has_a_known_size_and_the_exponent_65537() {
+        let size = |bits: CK_ULONG, exponent: &[u8]| {
+            let mut public = Attributes::from([(CKA_MODULUS_BITS, bits.to_ne_bytes().into())]);
+            let mut private = Attributes::from([(CKA_PUBLIC_EXPONENT, exponent.into())]);
+            take_rsa_size(&mut public, &mut private).map_err(|refusal| refusal.code)
+        };
+        assert_eq!(size(3072, &[0, 1, 0, 1]), Ok(RsaSize::Bits3072));
+        assert_eq!(size(3072, &[3]), Err(CKR_ATTRIBUTE_VALUE_INVALID));
+        assert_eq!(size(1024, &[1, 0, 1]), Err(CKR_KEY_SIZE_RANGE));
     }
 
     #[test]

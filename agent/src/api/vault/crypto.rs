@@ -125,7 +125,7 @@ async fn upsert(fields: &Fields, named: &Named<'_>) -> Result<Key> {
     if first.bytes("plaintext")?.is_none() {
         return bad("missing plaintext to encrypt");
     }
-    if matches!(fields.text("type")?, Some("ed25519" | "hmac")) {
+    if fields.text("type")?.is_some_and(|kind| matches!(kind, "ed25519" | "hmac") || kind.starts_with("rsa-")) {
         return bad("key type not supported for this operation");
     }
     let mut options = transit::CREATE_KEY.admit(fields.clone())?.fields;

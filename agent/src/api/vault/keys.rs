@@ -12,7 +12,7 @@ use symbolon_client::deletion::DeletionRules;
 use symbolon_client::format::any::{to_pem, to_spki_der};
 use symbolon_client::names::COMPANION_TAG;
 use symbolon_client::secrets::DEFAULT_KEY;
-use symbolon_client::{KeyPurpose, Name, VerifyingKey};
+use symbolon_client::{KeyPurpose, KeySuite, Name, VerifyingKey};
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::date::rfc3339_ms;
 use symbolon_protocol::error::ErrorCode;
@@ -21,14 +21,15 @@ use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::payload::ContentRule;
 use symbolon_protocol::state::log_key::LOG_KEY;
 use symbolon_protocol::state::view::VersionView;
+use symbolon_protocol::suite::RsaSize;
 
 use super::call::Call;
 use super::error::{Error, Result, bad};
 use super::guard::denied;
 use super::reply::{Reply, data, listing, no_content};
-use crate::backend::{Age, Backend, Key, Scope, SigningAlgorithm, Template, Writes, fit, version};
+use crate::backend::{Age, Backend, Key, Rotation, Scope, SigningAlgorithm, Template, Writes, fit, version};
 use crate::base::fields::{Fields, base64, extend, seconds};
-use crate::engines::authority::{AUTHORITY_TAG, KEY_PREFIX};
+use crate::engines::ca_keys::{AUTHORITY_TAG, KEY_PREFIX, NAME_DIGITS};
 
 const TYPE: &str = "vault.type";
 const DERIVED: &str = "vault.derived";
@@ -101,7 +102,7 @@ fn is_authority(key: &Key) -> bool {
     // Release 0.4.0 set no tag. Without a payload rule, decimal digits are more likely the date in a Transit key's name.
     let is_drawn = |random: &str| {
         let has_rule = matches!(key.view.policy.content, ContentRule::X509(_));
-        random.len() == 8 && hex::decode(random).is_ok() && (has_rule || random.contains(char::is_alphabetic))
+        random.len() == NAME_DIGITS && hex::decode(random).is_ok() && (has_rule || random.contains(char::is_alphabetic))
     };
     key.tag(AUTHORITY_TAG).is_some() || (key.purpose() == KeyPurpose::Sign && random.is_some_and(is_drawn))
 }
@@ -259,8 +260,42 @@ impl<'a> Named<'a> {
         Ok(last)
     }
 
+    /// The name of the key that comes after a deleted one, or of the first.
+    fn next_name(&self, deleted: Option<&Key>) -> Result<Name> {
+        let Some(deleted) = deleted else { return Ok(self.name.clone()) };
+        Ok(fit(&format!("{}/{:.8}", self.name, deleted.view.id.to_string()))?)
+    }
+
+    /// The key that has this name now, or the RSA key that is being generated for it.
+    pub(super) async fn find_with_unfinished(&self, age: Age) -> Result<Option<Key>> {
+        let last = self.last(age).await?;
+        if last.as_ref().is_some_and(|key| !key.is_deleted()) {
+            return Ok(last);
+        }
+        let is_own =
+            |key: &Key| !is_companion(key) && !is_authority(key) && Scope::of(key) == (self.scope.clone(), self.id);
+        // A successor gets the name only from the call that creates it.
+        let is_next = |key: &Key| key.job.is_some() || (last.is_none() && key.is_enabled());
+        match self.backend.key_with_job(&self.next_name(last.as_ref())?, age).await {
+            // Until a successor exists, a right on the first key does not cover its name.
+            Err(error) if error.code() == ErrorCode::PermissionDenied => Ok(None),
+            next => Ok(next?.filter(|key| is_own(key) && is_next(key))),
+        }
+    }
+
+    /// A key that is being generated is an error which clients retry.
     pub(super) async fn find(&self, age: Age) -> Result<Option<Key>> {
-        Ok(self.last(age).await?.filter(|key| !key.is_deleted()))
+        match self.find_with_unfinished(age).await? {
+            Some(key) if key.is_unfinished() => {
+                let message = format!(
+                    "key {} is being generated: `symbolon key wait {}` shows the progress",
+                    self.id,
+                    key.name()
+                );
+                Err(Error::new(503, message))
+            }
+            found => Ok(found),
+        }
     }
 
     async fn existing(&self) -> Result<Key> {
@@ -284,8 +319,7 @@ impl<'a> Named<'a> {
                     key.name()
                 ));
             }
-            Some(deleted) => fit(&format!("{}/{:.8}", self.name, deleted.view.id.to_string()))?,
-            None => self.name.clone(),
+            deleted => self.next_name(deleted.as_ref())?,
         };
         self.scope.mark(self.id, &name, &mut template);
         let mut is_first_lost = false;
@@ -312,9 +346,10 @@ impl<'a> Named<'a> {
         Ok(key)
     }
 
-    /// A caller that may only create must not get a key that another has created meanwhile.
+    /// A caller that may only create must not get a key that another has created meanwhile. It may wait for the job of an
+    /// RSA key, since that may be its own.
     async fn generate(&self, name: &Name, template: Template) -> std::result::Result<Key, symbolon_client::Error> {
-        let Some(writes @ Writes::OnlyCreate) = self.delegated else {
+        let Some(writes @ Writes::OnlyCreate) = self.delegated.filter(|_| template.rsa_size.is_none()) else {
             return self.backend.generator.provide(name, template).await;
         };
         let created = Box::pin(self.backend.generator.create(name, template)).await;
@@ -389,7 +424,8 @@ impl<'a> Named<'a> {
         });
         extend(&mut shown, if encrypts || signs { json!({"keys": versions}) } else { json!({"key_size": 32}) });
         if is_imported {
-            extend(&mut shown, json!({"imported_key_allow_rotation": key.suite().is_generated()}));
+            let may_rotate = key.suite() != KeySuite::Rsa || self.backend.generator.generates_rsa().await?;
+            extend(&mut shown, json!({"imported_key_allow_rotation": may_rotate}));
         }
         if is_derived(key) {
             extend(&mut shown, json!({"kdf": "symbolon", "convergent_encryption": false}));
@@ -427,12 +463,21 @@ impl<'a> Named<'a> {
 
     pub(super) async fn rotate(&self) -> Result<Reply> {
         let key = self.find(Age::Fresh).await?.ok_or_else(|| Error::bad("key not found"))?;
-        let key = self.backend.generator.rotate(&key).await?;
+        let (key, rotation) = match key.suite() {
+            KeySuite::Rsa => Box::pin(self.backend.generator.rotate_once(key.name())).await?,
+            _ => (self.backend.generator.rotate(&key).await?, Rotation::Awaited),
+        };
         // A failure must not make the client rotate again. The companion also catches up at its next use.
         if let Ok(Some(companion)) = self.backend.client().companion_of(key.name()).await {
             let _ = self.backend.generator.follow(&companion.view.name, key.current).await;
         }
-        data(self.describe(&key).await?)
+        let warnings = Vec::from_iter((rotation == Rotation::Earlier).then(|| {
+            format!(
+                "version {} was generated for an earlier call that could not wait: call again to rotate once more",
+                key.current
+            )
+        }));
+        Ok(Reply { warnings, ..Reply::new(self.describe(&key).await?) })
     }
 
     pub(super) async fn trim(&self, fields: &Fields) -> Result<Reply> {
@@ -461,7 +506,13 @@ impl<'a> Named<'a> {
 
     pub(super) async fn delete(&self) -> Result<Reply> {
         let refused = |why| Error::bad(format!("error deleting policy {}: {why}", self.id));
-        let key = self.find(Age::Fresh).await?.ok_or_else(|| refused("could not delete key; not found"))?;
+        let key =
+            self.find_with_unfinished(Age::Fresh).await?.ok_or_else(|| refused("could not delete key; not found"))?;
+        // Nothing is lost with it, and its `deletion_allowed` cannot be set yet.
+        if key.is_unfinished() {
+            self.backend.generator.cancel(&key).await?;
+            return no_content();
+        }
         if !Config::of(self.backend, &key).await?.deletion_allowed {
             return Err(refused("deletion is not allowed for this key"));
         }
@@ -476,7 +527,8 @@ pub(super) async fn list(call: &Call<'_>, scope: &Scope) -> Result<Reply> {
         let is_reserved = scope.name(Scope::of(key).1).is_ok_and(|name| reserved_use(&name).is_some());
         is_companion(key) || (is_delegated && (is_reserved || is_authority(key)))
     };
-    let is_listed = |key: &Key| Scope::of(key).0 == *scope && !key.is_deleted() && !is_hidden(key);
+    let is_listed =
+        |key: &Key| Scope::of(key).0 == *scope && !key.is_deleted() && !key.is_unfinished() && !is_hidden(key);
     let (keys, has_more) = call.backend.list((&scope.listed_prefix(), ""), LISTED, is_listed).await?;
     listing(keys.iter().map(|key| Scope::of(key).1.to_owned()).collect::<BTreeSet<_>>(), has_more)
 }
@@ -490,13 +542,15 @@ fn has_options(key: &Key, options: &Fields) -> Result<bool> {
 
 fn template(options: &Fields) -> Result<Template> {
     let kind = options.text("type")?.filter(|kind| !kind.is_empty()).unwrap_or(DEFAULT_TYPE);
+    let rsa_size = RsaSize::ALL.iter().copied().find(|size| rsa_type(size.bits()) == kind);
     let purpose = match kind {
         DEFAULT_TYPE | "aes128-gcm96" | "chacha20-poly1305" => KeyPurpose::Encrypt,
         "ed25519" | "ecdsa-p256" => KeyPurpose::Sign,
         "hmac" => KeyPurpose::Derive,
-        _ if kind.starts_with("rsa-") => return bad(symbolon_protocol::suite::NO_RSA),
+        _ if rsa_size.is_some() => KeyPurpose::Sign,
         _ => {
-            return bad(format!("unknown key type {}: use {DEFAULT_TYPE}, ed25519, ecdsa-p256 or hmac", excerpt(kind)));
+            let known = "ed25519, ecdsa-p256, rsa-2048, rsa-3072, rsa-4096 or hmac";
+            return bad(format!("unknown key type {}: use {DEFAULT_TYPE}, {known}", excerpt(kind)));
         }
     };
     match options.integer("key_size")? {
@@ -511,6 +565,9 @@ fn template(options: &Fields) -> Result<Template> {
         ..Template::new(purpose)
     };
     template.set_min_deletion_wait(DESTRUCTION_WAIT);
+    if let Some(size) = rsa_size {
+        template.set_rsa(size);
+    }
     if purpose == KeyPurpose::Encrypt && kind != DEFAULT_TYPE {
         template.tag(TYPE, kind);
     }

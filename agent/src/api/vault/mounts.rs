@@ -23,6 +23,7 @@ use super::reply::{Reply, data, no_content, warned};
 use super::route::{Endpoint, Route, UNVERSIONED, is_kv_word, is_unversioned, is_word};
 use crate::backend::{Age, Backend, Failure, Scope};
 use crate::base::fields::{Fields, extend};
+use crate::engines::ca_keys::abandon_keys;
 use crate::engines::lifetimes::{LEASES, lease, lifetimes};
 use crate::engines::pki::config::check_understood;
 use crate::engines::pki::management::forget_mount;
@@ -171,7 +172,7 @@ async fn exists(backend: &Backend, route: &Route<'_>) -> Result<bool> {
         Endpoint::Kv(_, path) => is_visible(backend, &secret_path(route.mount, path)).await?,
         Endpoint::Key(id, _) => {
             let scope = Scope::new(&route.mount.join("/"), "transit");
-            Box::pin(Named::new(backend, &scope, id)?.find(Age::Recent)).await?.is_some()
+            Box::pin(Named::new(backend, &scope, id)?.find_with_unfinished(Age::Recent)).await?.is_some()
         }
         _ => false,
     })
@@ -577,6 +578,9 @@ async fn disable(call: &Call<'_>, place: &Place) -> Result<Reply> {
     }
     if mount.engine == Engine::Kv {
         Box::pin(empty_mount(call.backend, mount)).await?;
+    }
+    if mount.engine.is_authority() {
+        Box::pin(abandon_keys(call.backend, &mount.path, None)).await?;
     }
     call.backend.remove_mount(mount).await?;
     if let Some(pki) = pki

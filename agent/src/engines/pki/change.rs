@@ -395,7 +395,7 @@ pub(super) async fn clear(mounted: &Mounted<'_>) -> Result<Vec<String>> {
         _ => {}
     }
     let forgetting = forgetting(mounted).await?;
-    let mut warnings = Vec::from_iter(mounted.unbind().await?);
+    let mut warnings = mounted.unbind().await?;
     let client = mounted.caller.patient_client();
     for key in further_keys(mounted).await? {
         changing(PkiMount::new(&client, &mounted.mount.path).remove_key(&key)).await?;

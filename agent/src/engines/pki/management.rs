@@ -18,6 +18,7 @@ use super::setup::{NEXT, existing_key};
 use crate::backend::Key;
 use crate::base::fields::extend;
 use crate::engines::authority::key_stays;
+use crate::engines::ca_keys::abandon_keys;
 use crate::engines::error::{Error, Result, bad};
 use crate::engines::mounted::Mounted;
 use crate::engines::outcome::Outcome;
@@ -244,10 +245,14 @@ pub(crate) async fn rename_key(mounted: &Mounted<'_>, reference: &str) -> Result
 /// Returns a warning.
 pub(crate) async fn delete_key(mounted: &Mounted<'_>, reference: &str) -> Result<Option<String>> {
     let mut change = Change::begin_withdrawal(mounted).await?;
-    let Some(key) = change.issuers.find_key(reference).cloned() else { return Ok(None) };
+    let abandon = |name| Box::pin(abandon_keys(mounted.caller, &mounted.mount.path, Some(name)));
+    let Some(key) = change.issuers.find_key(reference).cloned() else {
+        return Ok(abandon(reference).await?.first().map(key_stays));
+    };
     if let Some(entry) = change.issuers.all().find(|entry| entry.key.as_ref() == Some(&key)) {
         return bad(format!("key `{key}` is in use by {}: delete that first", entry.describe()));
     }
+    abandon(key.as_str()).await?;
     change.remove_key(&key);
     change.save().await?;
     Ok(Some(key_stays(&key)))

@@ -8,6 +8,7 @@ use symbolon_client::x509::request;
 use symbolon_client::x509::{ClusterKey, Profile, Subject, Unsigned, chain, check_issuer, issuers_of, time};
 use symbolon_client::{KeySuite, Name, RsaScheme};
 use symbolon_protocol::payload::{ContentRule, Pattern, X509};
+use symbolon_protocol::suite::RsaSize;
 use x509_cert::Certificate;
 use x509_cert::der::Encode as _;
 use x509_cert::der::referenced::OwnedToRef as _;
@@ -33,6 +34,7 @@ use super::store;
 use super::usability::is_readable;
 use crate::backend::{Age, Key};
 use crate::engines::authority::{self, KeySource, longest_lifetime};
+use crate::engines::ca_keys::{CaKey, NewKey};
 use crate::engines::error::{Error, ErrorKind, Result, bad};
 use crate::engines::lifetimes::{lifetimes, now_s};
 use crate::engines::mounted::Mounted;
@@ -83,7 +85,13 @@ fn given_key_name<'a>(mounted: &Mounted<'a>) -> Result<&'a str> {
 }
 
 /// The key that a `generate` call asks for. What can refuse the call comes first, since a generated key stays in the cluster.
-async fn provide_key(mounted: &Mounted<'_>, issuers: &Issuers, kind: &str, rule: ContentRule) -> Result<Key> {
+/// `product` is what the call makes with it.
+async fn provide_key(
+    mounted: &Mounted<'_>,
+    issuers: &Issuers,
+    (product, kind): (&str, &str),
+    rule: ContentRule,
+) -> Result<CaKey> {
     let suite = match mounted.text("key_type")? {
         None => None,
         Some("ec") => Some(KeySuite::EcdsaP256),
@@ -102,10 +110,11 @@ async fn provide_key(mounted: &Mounted<'_>, issuers: &Issuers, kind: &str, rule:
     if let Some(present) = issuers.mount.authority.as_ref().filter(|present| Some(*present) != name) {
         check_several_keys(mounted, present).await?;
     }
-    let source = existing.map_or(KeySource::New { default: KeySuite::EcdsaP256, rule }, KeySource::Own);
-    mounted
-        .provide_key(source, suite, "use generate/existing with its name as `key_ref`; or set `key_type` to ec")
-        .await
+    let names = ["common_name", "issuer_name", "key_name"].map(|name| mounted.fields.get(name));
+    let call = json!([product, names]).to_string();
+    let certified = issuers.all().filter_map(|entry| entry.key.as_ref()).collect();
+    let new = NewKey { default: RsaSize::Bits2048, fallback: KeySuite::EcdsaP256, rule, call, certified };
+    mounted.provide_key(existing.map_or(KeySource::New(new), KeySource::Own), suite).await
 }
 
 fn current_public_key(key: &Key, scheme: RsaScheme) -> Result<ClusterKey> {
@@ -242,8 +251,9 @@ pub(crate) async fn generate_root(mounted: &Mounted<'_>, kind: &str, intent: Int
     end(ttl)?;
     let issuers = change::read(mounted).await?;
     root_name(mounted, &issuers, kind, intent)?;
-    let key =
-        provide_key(mounted, &issuers, kind, any_name(mounted, ttl.saturating_add(role.not_before_duration))).await?;
+    let rule = any_name(mounted, ttl.saturating_add(role.not_before_duration));
+    let CaKey { key, warnings: mut of_key, claim } = provide_key(mounted, &issuers, ("root", kind), rule).await?;
+    warnings.append(&mut of_key);
     let public_key = current_public_key(&key, scheme)?;
     warnings.extend(role.hash_warning(&key));
     let ttl = if asked.is_some() { ttl } else { ttl.min(longest_lifetime(&key, role.not_before_duration)) };
@@ -275,7 +285,8 @@ pub(crate) async fn generate_root(mounted: &Mounted<'_>, kind: &str, intent: Int
     warnings.append(&mut all);
     warnings.extend(issuers.usability_warnings(&id, &key));
     warnings.extend(mounted.key_warnings(&key).await);
-    // The issuer exists, so the call must not fail now.
+    // The issuer exists, so the call must not fail now. No later call gets a key that has one.
+    let _ = mounted.hand_over(claim).await;
     warnings.extend(store::keep(mounted, &root).await.unwrap_or_else(|error| Some(store::not_stored(&error))));
     let certificate = format.encode("CERTIFICATE", root.der.clone());
     let data = json!({
@@ -300,11 +311,13 @@ async fn remember_key(mounted: &Mounted<'_>, before: Issuers, key: &Key, intent:
 
 pub(crate) async fn generate_key(mounted: &Mounted<'_>) -> Result<Outcome> {
     let issuers = change::read(mounted).await?;
-    let key = provide_key(mounted, &issuers, "internal", any_name(mounted, 0)).await?;
+    let CaKey { key, warnings, claim } =
+        provide_key(mounted, &issuers, ("key", "internal"), any_name(mounted, 0)).await?;
     let issuers = remember_key(mounted, issuers, &key, Intent::Renewal).await?;
+    mounted.hand_over(claim).await?;
     let data =
         json!({"key_id": key.name().as_str(), "key_name": key_name(&issuers, key.name()), "key_type": key_type(&key)});
-    Ok(Outcome { data, warnings: Vec::new() })
+    Ok(Outcome { data, warnings })
 }
 
 /// The name for a request, as the key's certificates encode it; if the call has none, it is theirs. With it comes their key id,
@@ -336,7 +349,8 @@ pub(crate) async fn generate_request(mounted: &Mounted<'_>, kind: &str, intent: 
     let names = Some(given_names(mounted)?).filter(|names| !names.is_empty());
     let mut extensions = Vec::from_iter(name_constraints(mounted.fields)?);
     let issuers = change::read(mounted).await?;
-    let key = provide_key(mounted, &issuers, kind, any_name(mounted, 0)).await?;
+    let CaKey { key, mut warnings, claim } =
+        provide_key(mounted, &issuers, ("request", kind), any_name(mounted, 0)).await?;
     let public_key = current_public_key(&key, scheme)?;
     let (name, key_id) = requested_identity(&issuers, &public_key, &role, common_name)?;
     extensions.extend(key_id);
@@ -345,8 +359,10 @@ pub(crate) async fn generate_request(mounted: &Mounted<'_>, kind: &str, intent: 
     let signature = authority::sign(mounted.caller, (&key, key.current), scheme, &payload).await?;
     let der = request::signed(&public_key, info, &signature).map_err(unencodable)?.to_der().map_err(unencodable)?;
     remember_key(mounted, issuers, &key, intent).await?;
+    mounted.hand_over(claim).await?;
+    warnings.extend(role.hash_warning(&key));
     let data = json!({"csr": format.encode("CERTIFICATE REQUEST", der), "key_id": key.name().as_str()});
-    Ok(Outcome { data, warnings: Vec::from_iter(role.hash_warning(&key)) })
+    Ok(Outcome { data, warnings })
 }
 
 /// The keys that imported certificates may be for: the one that `key_ref` names, or else those that the mount knows. Whoever

@@ -35,7 +35,9 @@ pub(super) async fn dispatch(mounted: &Mounted<'_>, verb: Verb, path: &[&str]) -
         (Verb::Read, _) if path == PUBLIC_KEY => public_key_file(mounted.engines, &mounted.mount).await,
         (Verb::Read, ["config", "ca"]) => data(ssh::show(mounted).await?),
         (Verb::Write, ["config", "ca"]) => Ok(Box::pin(ssh::configure(&mounted.refreshed().await?)).await?.into()),
-        (Verb::Delete, ["config", "ca"]) => done(mounted.unbind().await?),
+        (Verb::Delete, ["config", "ca"]) => {
+            done(Some(mounted.unbind().await?.join("; ")).filter(|warning| !warning.is_empty()))
+        }
         _ => unsupported_path(),
     }
 }

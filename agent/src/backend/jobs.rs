@@ -1,0 +1,220 @@
+//! RSA generations, which outlast the call that begins them.
+//!
+//! The agent remembers nothing of a job. The cluster runs at most one for the name of a key, and every repeat of a call arrives at the
+//! same name, so it finds that job at any agent.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use symbolon_client::catalog::EntryChange;
+use symbolon_client::{Client, Error, KeySuite, Name, PlanOptions, RotateOptions, STATE_VERSION_5, millis, now_ms};
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::KeyVersion;
+use symbolon_protocol::identity::tagged_hash;
+
+use super::cache::changing;
+use super::generation::{Generator, Prepared, Template};
+use super::key::{Key, is_finished};
+use super::lifecycle::enforced;
+
+/// How long one call waits for a job. Three such calls fit into the 60 seconds of the `vault` command, and one into hvac's 30.
+const PATIENCE: Duration = Duration::from_secs(15);
+/// The label of a key with a version that a call has asked for, and that no call has returned yet.
+const AWAITED: &str = "agent.awaited";
+/// A call repeats an earlier one only if it comes within this time.
+const REPEAT_WINDOW: Duration = Duration::from_hours(1);
+/// The keys that [`Generator::name_for`] has names for, for one request.
+const NAMES_OF_REQUEST: u32 = 1024;
+
+/// The version that a call has asked for, and when it last did.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Awaited {
+    version: KeyVersion,
+    asked_ms: u64,
+}
+
+impl Awaited {
+    /// What the labels of a key say.
+    pub(crate) fn of(labels: &BTreeMap<String, String>) -> Option<Self> {
+        let (version, asked_ms) = labels.get(AWAITED)?.split_once(' ')?;
+        Some(Self { version: KeyVersion::new(version.parse().ok()?)?, asked_ms: asked_ms.parse().ok()? })
+    }
+
+    pub(crate) fn is_recent(self) -> bool {
+        now_ms().saturating_sub(self.asked_ms) < millis(REPEAT_WINDOW)
+    }
+}
+
+/// How a call has come by the newest version of an RSA key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Rotation {
+    /// The call has waited for it.
+    Awaited,
+    /// It was there already, for an earlier call that could not wait.
+    Earlier,
+}
+
+impl Generator {
+    /// Whether the cluster's state version has RSA generation.
+    pub(crate) async fn generates_rsa(&self) -> Result<bool, Error> {
+        Ok(self.client.state_version().await? >= STATE_VERSION_5)
+    }
+
+    /// Why this cluster cannot generate an RSA key with the agent's settings, even with every node up.
+    pub(crate) async fn rsa_obstacle(&self, name: &Name) -> Result<Option<String>, Error> {
+        if !self.generates_rsa().await? {
+            return Ok(Some("RSA keys are generated after `symbolon cluster upgrade --to 5`".to_owned()));
+        }
+        match self.client.plan_rsa(name, &self.plan_options()).await {
+            Err(error) if error.code() == ErrorCode::InvalidArgument => Ok(Some(error.message().to_owned())),
+            plan => plan.map(|_| None),
+        }
+    }
+
+    /// Queues the job of a new RSA key, and returns the key as it is then.
+    pub(crate) async fn begin(&self, name: &Name, template: Template) -> Result<Key, Error> {
+        let plan = self.client.plan_rsa(name, &self.plan_options()).await?;
+        let Prepared { client, new, options, note } = self.prepare(plan, template).await?;
+        let begun = changing(client.begin_rsa_key(name, new, options)).await?;
+        tracing::info!(request = %begun.request_id, "generating RSA key `{name}`, {note}");
+        self.shown(name).await.map_err(|error| error.after_commit(begun.request_id))
+    }
+
+    /// Like [`Generator::begin`], but returns a key that has the name already. An unfinished one must match the template.
+    pub(crate) async fn join(&self, name: &Name, template: Template) -> Result<Key, Error> {
+        if let Some(key) = self.find(name, &template).await? {
+            return Ok(key);
+        }
+        match self.begin(name, template.clone()).await {
+            Err(taken) if taken.code() == ErrorCode::AlreadyExists => self.find(name, &template).await?.ok_or(taken),
+            begun => begun,
+        }
+    }
+
+    /// Queues the job of a new version, and returns its number.
+    pub(crate) async fn begin_rotation(&self, key: &Key) -> Result<KeyVersion, Error> {
+        let plan = self.client.plan_rotation(key, &PlanOptions::default()).await?;
+        let begun = changing(self.client.begin_rsa_rotation(key.name(), plan, RotateOptions::default())).await?;
+        tracing::info!(request = %begun.request_id, "generating version {} of RSA key `{}`", begun.version, key.name());
+        Ok(begun.version)
+    }
+
+    /// Rotates an RSA key, unless this call repeats one that has. It fails as [`Generator::finish`] does.
+    pub(crate) async fn rotate_once(&self, name: &Name) -> Result<(Key, Rotation), Error> {
+        let key = self.shown(name).await?;
+        let is_owed = |awaited: Awaited| awaited.version == key.current && awaited.is_recent();
+        if key.job.is_none() && self.awaited(name).await?.is_some_and(is_owed) {
+            return self.hand_over(name).await.map(|()| (key, Rotation::Earlier));
+        }
+        let version = match key.job {
+            Some(job) => job.version,
+            None => match self.begin_rotation(&key).await {
+                Err(busy) if busy.code() == ErrorCode::OperationRunning => {
+                    self.shown(name).await?.job.ok_or(busy)?.version
+                }
+                begun => begun?,
+            },
+        };
+        // A caller may have the right to rotate, and none to labels. Its late repeat then rotates again.
+        let is_marked = self.mark(name, version).await.is_ok();
+        let key = self.finish(name, version).await?;
+        enforced(Some(&self.client.confirm_rotation(&key, version).await?))?;
+        if is_marked {
+            self.hand_over(name).await?;
+        }
+        Ok((key, Rotation::Awaited))
+    }
+
+    /// Waits a while for a version. None if its job goes on.
+    pub(crate) async fn wait(&self, name: &Name, version: KeyVersion) -> Result<Option<Key>, Error> {
+        let client = self.client.with_deadline(PATIENCE.min(self.client.deadline()));
+        match changing(client.await_version(name, version)).await {
+            Ok(key) => Ok(Key::new(key)),
+            // Clients repeat a call after a server's error, which would begin a cancelled job again.
+            Err(error) if error.code() == ErrorCode::GenerationFailed => {
+                Err(Error::new(ErrorCode::WrongState, error.message()))
+            }
+            Err(error) if error.code() == ErrorCode::DeadlineExceeded => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Like [`Generator::wait`], but a job that goes on is `operation_running`.
+    pub(crate) async fn finish(&self, name: &Name, version: KeyVersion) -> Result<Key, Error> {
+        self.wait(name, version).await?.ok_or_else(|| {
+            let message = format!(
+                "version {version} of RSA key `{name}` is being generated, which can take minutes. The job goes on: repeat \
+                 this call until it succeeds. `symbolon key wait {name}` shows the progress"
+            );
+            Error::new(ErrorCode::OperationRunning, message)
+        })
+    }
+
+    /// Cancels the job of a key, if it has one. It is refused if that has just finished.
+    pub(crate) async fn cancel(&self, key: &Key) -> Result<(), Error> {
+        let Some(job) = key.job else { return Ok(()) };
+        changing(self.client.cancel_generation(key.name(), job.version)).await.map(drop)
+    }
+
+    /// The name for the RSA key of a call that names none: `prefix`, and `digits` of a hash of `request`. Each repeat of the call gets
+    /// the same name until the key is [handed over](Generator::hand_over), or until `is_spent` says that it has served.
+    ///
+    /// The caller [marks](Generator::mark) the name before it begins a job. Without that mark, a finished key is never returned.
+    pub(crate) async fn name_for(
+        &self,
+        (prefix, digits): (&str, usize),
+        request: &[u8],
+        is_spent: impl Fn(&Key, Awaited) -> bool + Sync,
+    ) -> Result<Name, Error> {
+        for number in 0..NAMES_OF_REQUEST {
+            let hash = tagged_hash("symbolon/agent-key-name/v1", &[&number.to_be_bytes(), request].concat());
+            let name = Name::new(&format!("{prefix}{:.digits$}", hex::encode(hash.as_bytes())));
+            let name = name.map_err(|error| Error::new(ErrorCode::InvalidArgument, error.to_string()))?;
+            let is_free = match Key::fetch_with_job(&self.client, &name).await? {
+                None => !is_retired(&self.client, &name).await?,
+                Some(key) if key.is_unfinished() => true,
+                Some(key) => {
+                    key.is_enabled() && self.awaited(&name).await?.is_some_and(|awaited| !is_spent(&key, awaited))
+                }
+            };
+            if is_free {
+                return Ok(name);
+            }
+        }
+        let message = format!("{NAMES_OF_REQUEST} RSA keys were generated for this very request: give it another name");
+        Err(Error::new(ErrorCode::InvalidArgument, message))
+    }
+
+    /// Records that a call is waiting for a version.
+    pub(crate) async fn mark(&self, name: &Name, version: KeyVersion) -> Result<(), Error> {
+        let change = EntryChange::default().with_label(AWAITED, format!("{version} {}", now_ms()));
+        changing(self.client.change_catalog_entry(name, change)).await.map(drop)
+    }
+
+    /// Records that no call is waiting any more, so that the next one gets a key of its own.
+    pub(crate) async fn hand_over(&self, name: &Name) -> Result<(), Error> {
+        let mut change = EntryChange::default();
+        change.labels.insert(AWAITED.to_owned(), None);
+        changing(self.client.change_catalog_entry(name, change)).await.map(drop)
+    }
+
+    async fn awaited(&self, name: &Name) -> Result<Option<Awaited>, Error> {
+        let entry = self.client.by_majority().catalog_entry(name).await?;
+        Ok(entry.and_then(|entry| Awaited::of(&entry.labels)))
+    }
+
+    async fn shown(&self, name: &Name) -> Result<Key, Error> {
+        let gone = || Error::new(ErrorCode::WrongState, format!("key `{name}` was withdrawn meanwhile"));
+        Key::fetch_with_job(&self.client, name).await?.filter(|key| key.suite() == KeySuite::Rsa).ok_or_else(gone)
+    }
+}
+
+/// Whether a key that no listener can use has the name, as after a revocation during its job.
+async fn is_retired(client: &Client, name: &Name) -> Result<bool, Error> {
+    match client.peek_key(name).await {
+        // A job may have begun just now.
+        Ok(key) => Ok(key.view.latest().is_some_and(|latest| is_finished(latest))),
+        Err(error) if error.code() == ErrorCode::NotFound => Ok(false),
+        Err(error) => Err(error),
+    }
+}

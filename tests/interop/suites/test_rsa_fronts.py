@@ -1,0 +1,606 @@
+"""RSA generation through each API of the agent.
+
+Calls that must find their job unfinished queue behind jobs of 4096 bits, which are then cancelled. Without the long
+tests, four generations of 2048 bits are finished.
+"""
+
+import base64
+import re
+import time
+from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
+
+import pytest
+import requests
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import padding
+from hvac.exceptions import VaultDown
+
+import aws_client
+import gcp_client
+from engine_support import Api
+from harness import BIN, PATIENCE_SECONDS, Agent, Cluster, Process, run, wait_for
+from owners import Owner
+from suite_support import MESSAGE, RsaKey, written
+from vault_support import b64, client_of
+
+MODULE = BIN / "libsymbolon_pkcs11.so"
+GENERATION_SECONDS = 900
+GOES_ON = "The job goes on"
+RING = f"{gcp_client.LOCATION}/keyRings/default"
+ROOT_CA = {"common_name": "Root", "ttl": "24h"}
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("cluster")) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def agent(cluster, tmp_path_factory):
+    directory = tmp_path_factory.mktemp("agent")
+    with Agent(
+        cluster,
+        directory,
+        args=["--pkcs11", directory / "socket", "--pkcs11-generate", "hsm/"],
+    ) as agent:
+        yield agent
+
+
+@pytest.fixture(scope="module")
+def vault(agent):
+    return Api(agent.vault, agent.token)
+
+
+def pkcs11_command(*args):
+    return ["pkcs11-tool", "--module", MODULE, "--token-label", "rsa", *args]
+
+
+def pkcs11_env(agent):
+    return {"SYMBOLON_PKCS11_SOCKET": str(agent.directory / "socket")}
+
+
+def google_rsa(algorithm):
+    return {
+        "purpose": "ASYMMETRIC_SIGN",
+        "version_template": {"algorithm": f"RSA_SIGN_{algorithm}"},
+    }
+
+
+def states(cluster, prefix):
+    """Those of each version, for each key below a prefix."""
+    keys = [
+        key
+        for key in cluster.json("key", "list")["keys"]
+        if key["name"].startswith(prefix)
+    ]
+    return {
+        key["name"]: [version["state"] for version in key["versions"]] for key in keys
+    }
+
+
+def only_key(cluster, prefix):
+    [(name, versions)] = states(cluster, prefix).items()
+    return name, versions
+
+
+def finish(cluster, key):
+    run(
+        BIN / "symbolon",
+        "key",
+        "wait",
+        key,
+        env=cluster.env(),
+        timeout=GENERATION_SECONDS,
+    )
+
+
+def repeat(api, path, /, **body):
+    """Repeats a call for as long as its job goes on."""
+    deadline = time.monotonic() + GENERATION_SECONDS
+    while (
+        reply := api.call("POST", path, **body)
+    ).status_code == 503 and time.monotonic() < deadline:
+        pass
+    assert reply.ok, reply.text
+    return reply.json()
+
+
+def assert_goes_on(reply):
+    assert reply.status_code == 503 and GOES_ON in reply.text, reply.text
+
+
+def cancel_all(cluster, prefix):
+    for key, versions in reversed(states(cluster, prefix).items()):
+        if "pending" in versions:
+            # It may have finished since.
+            run(BIN / "symbolon", "key", "cancel", key, env=cluster.env(), check=False)
+
+
+@pytest.fixture(scope="module")
+def first(cluster, agent, vault, tmp_path_factory, require):
+    """The replies to calls whose jobs could not finish. They are made side by side, some also at a second agent."""
+    require("pkcs11-tool")
+    RsaKey(cluster, "old")
+    for engine, mount in ("pki", "pki"), ("pki", "gone"), ("ssh", "ssh"):
+        vault.enable(engine, mount)
+    # One of these may be quick, but not all.
+    for number in range(4):
+        cluster.cli(
+            "key",
+            "create",
+            f"ahead/{number}",
+            "--suite",
+            "rsa",
+            "--bits",
+            "4096",
+            "--no-wait",
+        )
+    kms = aws_client.connect(agent)
+    # As in an SDK's own retries.
+    kms.meta.events.register(
+        "before-send",
+        lambda request, **_: request.headers.update({"amz-sdk-invocation-id": "1"}),
+    )
+    generate = pkcs11_command(
+        "--keypairgen", "--key-type", "rsa:2048", "--label", "mine"
+    )
+    with (
+        Agent(cluster, tmp_path_factory.mktemp("second")) as other,
+        Process(generate, other.directory / "pkcs11.log", pkcs11_env(agent)) as program,
+        ThreadPoolExecutor(16) as pool,
+    ):
+
+        def at_both(path, **body):
+            return [
+                pool.submit(api.call, "POST", path, **body)
+                for api in (vault, Api(other.vault, other.token))
+            ]
+
+        calls = {
+            "create": at_both("/transit/keys/new", type="rsa-3072"),
+            "rotate": at_both("/transit/keys/old/rotate"),
+            "root": at_both("/pki/root/generate/internal", **ROOT_CA),
+            "request": at_both("/gone/intermediate/generate/internal", key_type="rsa"),
+            "ssh": at_both("/ssh/config/ca", key_type=None),
+            "aws": [
+                pool.submit(kms.create_key, KeySpec="RSA_3072", KeyUsage="SIGN_VERIFY")
+                for _ in range(2)
+            ],
+        }
+        replies = {
+            name: [call.result() for call in both] for name, both in calls.items()
+        }
+        program.wait_for("its job", lambda: states(cluster, "hsm/"))
+    return SimpleNamespace(**replies)
+
+
+@pytest.fixture(scope="module")
+def unblocked(cluster, first):
+    """Only the jobs that tests finish are left."""
+    for prefix in "new", "gone/", "ssh/", "aws/", "ahead/":
+        cancel_all(cluster, prefix)
+
+
+@pytest.mark.usefixtures("first")
+class TestWhileTheJobRuns:
+    def test_transit_has_one_job_for_a_key_and_deleting_cancels_it(
+        self, cluster, agent, vault, first
+    ):
+        for reply in first.create:
+            assert_goes_on(reply)
+        for other in (
+            {"type": "rsa-2048"},
+            {"type": "ed25519"},
+            {"type": "rsa-3072", "auto_rotate_period": "720h"},
+        ):
+            vault.refuses(400, "RSA with 3072 bits", "/transit/keys/new", **other)
+        transit = client_of(agent).secrets.transit
+        for call in (
+            transit.read_key,
+            transit.rotate_key,
+            lambda name: transit.sign_data(name, b64(MESSAGE)),
+        ):
+            with pytest.raises(VaultDown, match="being generated"):
+                call("new")
+        assert "new" not in transit.list_keys()["data"]["keys"]
+        transit.delete_key("new")
+        assert states(cluster, "new") == {"new": ["failed"]}
+        vault.refuses(404, "", "/transit/keys/new", "GET")
+        assert vault.write("/transit/keys/new", type="ed25519")["type"] == "ed25519"
+
+    def test_encrypting_begins_no_job(self, cluster, vault):
+        vault.refuses(
+            400,
+            "not supported",
+            "/transit/encrypt/upsert",
+            type="rsa-2048",
+            plaintext="",
+        )
+        assert not states(cluster, "upsert")
+
+    def test_a_rotation_has_one_job_and_the_old_version_signs(
+        self, cluster, vault, first
+    ):
+        for reply in first.rotate:
+            assert_goes_on(reply)
+        assert states(cluster, "old") == {"old": ["active", "pending"]}
+        assert vault.write("/transit/sign/old", input=b64(MESSAGE))["key_version"] == 1
+
+    def test_a_root_has_one_job_of_vaults_default_size(self, cluster, vault, first):
+        for reply in first.root:
+            assert_goes_on(reply)
+        vault.refuses(
+            400,
+            "RSA with 2048 bits",
+            "/pki/root/generate/internal",
+            key_bits=4096,
+            **ROOT_CA,
+        )
+        assert only_key(cluster, "pki/")[1] == ["pending"]
+        vault.refuses(404, "", "/pki/issuers", "LIST")
+
+    def test_disabling_a_mount_cancels_its_job(self, cluster, vault, first):
+        for reply in first.request:
+            assert_goes_on(reply)
+        vault.ok("DELETE", "/sys/mounts/gone")
+        assert only_key(cluster, "gone/")[1] == ["failed"]
+
+    def test_an_ssh_ca_is_told_of_the_job_that_it_leaves(self, cluster, vault, first):
+        for reply in first.ssh:
+            assert_goes_on(reply)
+        key, _ = only_key(cluster, "ssh/")
+        vault.refuses(400, "RSA with 4096 bits", "/ssh/config/ca", key_bits=2048)
+        assert key in vault.warnings("/ssh/config/ca", key_type="ed25519")
+        vault.ok("DELETE", "/ssh/config/ca")
+        assert states(cluster, key) == {key: ["failed"]}
+
+    def test_aws_shows_a_key_as_creating(self, cluster, agent, first):
+        kms, (shown, again) = (
+            aws_client.connect(agent),
+            (reply["KeyMetadata"] for reply in first.aws),
+        )
+        key = shown["Arn"]
+        assert shown == again == aws_client.describe(kms, key)
+        assert (shown["KeyState"], shown["Enabled"], shown["KeySpec"]) == (
+            "Creating",
+            False,
+            "RSA_3072",
+        )
+        assert key in [listed["KeyArn"] for listed in kms.list_keys()["Keys"]]
+        kms.create_alias(AliasName="alias/release", TargetKeyId=key)
+        kms.tag_resource(KeyId=key, Tags=[{"TagKey": "team", "TagValue": "build"}])
+        with aws_client.refused("KMSInvalidState", "being created"):
+            kms.sign(
+                KeyId="alias/release",
+                Message=MESSAGE,
+                SigningAlgorithm="RSASSA_PSS_SHA_256",
+            )
+        for call in kms.get_public_key, kms.disable_key, kms.enable_key:
+            with aws_client.refused("KMSInvalidState", "being created"):
+                call(KeyId=key)
+        kms.schedule_key_deletion(KeyId=key)
+        assert only_key(cluster, "aws/")[1] == ["failed"]
+        with aws_client.refused("NotFound", "cancelled"):
+            aws_client.describe(kms, key)
+
+    @pytest.mark.parametrize("connect", [gcp_client.connect, gcp_client.connect_grpc])
+    def test_google_shows_a_version_as_pending(self, agent, name, connect):
+        client, settings = connect(agent), google_rsa("PKCS1_4096_SHA512")
+        key = gcp_client.create(client, RING, name, settings, labels={"team": "build"})
+        version = gcp_client.version(key)
+        [shown] = client.list_crypto_key_versions(parent=key)
+        assert (shown.state.name, shown.algorithm.name) == (
+            "PENDING_GENERATION",
+            "RSA_SIGN_PKCS1_4096_SHA512",
+        )
+        assert not shown.generate_time
+        assert [
+            dict(one.labels)
+            for one in client.list_crypto_keys(parent=RING)
+            if one.name == key
+        ] == [{"team": "build"}]
+        with gcp_client.refused("ALREADY_EXISTS"):
+            gcp_client.create(client, RING, name, settings)
+        for call in (
+            lambda: client.asymmetric_sign({"name": version, "data": MESSAGE}),
+            lambda: client.get_public_key(name=version),
+            lambda: gcp_client.add_version(client, key),
+        ):
+            with gcp_client.refused("FAILED_PRECONDITION", "PENDING_GENERATION"):
+                call()
+        failed = client.destroy_crypto_key_version(name=version)
+        assert (
+            failed.state.name == "GENERATION_FAILED"
+            and "cancelled" in failed.generation_failure_reason
+        )
+        gcp_client.create(client, RING, name, gcp_client.ED25519)
+        assert not client.get_crypto_key(name=key).labels
+
+    def test_google_adds_a_pending_version_to_an_imported_key(
+        self, cluster, agent, name
+    ):
+        client, key = (
+            gcp_client.connect(agent),
+            f"{RING}/cryptoKeys/{RsaKey(cluster, name).name}",
+        )
+        second = gcp_client.add_version(client, key)
+        shown = [
+            version.state.name
+            for version in client.list_crypto_key_versions(parent=key)
+        ]
+        assert shown == ["ENABLED", "PENDING_GENERATION"]
+        client.destroy_crypto_key_version(name=second)
+        assert states(cluster, name) == {name: ["active", "failed"]}
+
+    def test_a_program_that_asks_for_another_size_under_its_label_is_refused(
+        self, cluster, agent
+    ):
+        command = pkcs11_command(
+            "--keypairgen", "--key-type", "rsa:3072", "--label", "mine"
+        )
+        assert run(*command, env=pkcs11_env(agent), check=False).returncode
+        assert only_key(cluster, "hsm/")[1] == ["pending"]
+
+    @pytest.mark.parametrize("tenant", [None, "acme"])
+    def test_a_token_with_policies_begins_and_cancels_jobs(
+        self, cluster, tmp_path, name, tenant
+    ):
+        owner = Owner(cluster, name, tenant=tenant)
+        with owner.agent(tmp_path) as served, ThreadPoolExecutor() as pool:
+            root = Api(served.vault, owner.token)
+            root.write(
+                "/sys/policies/acl/all",
+                policy='path "*" { capabilities = ["create", "update", "delete"] }',
+            )
+            created = root.ok("POST", "/auth/token/create", policies=["all"]).json()
+            token = Api(served.vault, created["auth"]["client_token"])
+            prefix = f"{tenant}/{name}" if tenant else name
+            for engine, path, body in (
+                ("ssh", "config/ca", {}),
+                ("transit", "keys/new", {"type": "rsa-4096"}),
+            ):
+                mount = token.at(root.enable(engine, f"{name}-{engine}").mount)
+                waiting = pool.submit(mount.call, "POST", path, **body)
+                wait_for(
+                    "its job",
+                    lambda below=f"{prefix}-{engine}/": states(cluster, below),
+                )
+                mount.ok("DELETE", path)
+                # A client would repeat the call after a 5xx, and so begin the job again.
+                assert (
+                    waiting.result().status_code == 400
+                    or GOES_ON in waiting.result().text
+                )
+                assert only_key(cluster, f"{prefix}-{engine}/")[1] == ["failed"]
+
+
+@pytest.mark.usefixtures("unblocked")
+class TestOnceTheJobIsDone:
+    def test_a_late_repeat_of_a_rotation_does_not_rotate_again(
+        self, cluster, agent, vault, start_agent
+    ):
+        finish(cluster, "old")
+        reply = vault.ok("POST", "/transit/keys/old/rotate").json()
+        assert "earlier call" in reply["warnings"][0]
+        shown = reply["data"]
+        assert (shown["latest_version"], shown["type"], shown["imported_key"]) == (
+            2,
+            "rsa-2048",
+            True,
+        )
+        assert shown["imported_key_allow_rotation"]
+        assert states(cluster, "old") == {"old": ["rotated", "active"]}
+
+        der = vault.ok("GET", "/transit/export/public-key/old/2?format=der").json()[
+            "data"
+        ]["keys"]["2"]
+        signature = vault.write(
+            "/transit/sign/old", input=b64(MESSAGE), signature_algorithm="pkcs1v15"
+        )["signature"]
+        signature = base64.b64decode(signature.removeprefix("vault:v2:"))
+        public = serialization.load_der_public_key(base64.b64decode(der))
+        public.verify(signature, MESSAGE, padding.PKCS1v15(), hashes.SHA256())
+
+        assert (
+            aws_client.describe(aws_client.connect(agent), "old")["Origin"] == "AWS_KMS"
+        )
+        versions = gcp_client.connect(agent).list_crypto_key_versions(
+            parent=f"{RING}/cryptoKeys/old"
+        )
+        assert [
+            (bool(one.import_time), bool(one.generate_time)) for one in versions
+        ] == [(True, False), (False, True)]
+        console = start_agent(cluster, args=["--console", "127.0.0.1:0"])
+        url, headers = (
+            f"{console.address('console')}/key?name=old",
+            {"Authorization": f"Bearer {console.token}"},
+        )
+        page = requests.get(url, headers=headers, timeout=PATIENCE_SECONDS).text
+        assert (
+            "version 1 was once whole" in page
+            and "threshold 2: the private key of version 2 was never" in page
+        )
+
+        with ThreadPoolExecutor() as pool:
+            pool.submit(vault.call, "POST", "/transit/keys/old/rotate")
+            wait_for(
+                "the next rotation", lambda: len(states(cluster, "old")["old"]) == 3
+            )
+            cancel_all(cluster, "old")
+
+    def test_the_vault_command_gets_the_root_that_an_earlier_call_began(
+        self, cluster, agent, vault, tool
+    ):
+        key, _ = only_key(cluster, "pki/")
+        finish(cluster, key)
+        env = {
+            "VAULT_ADDR": agent.vault,
+            "VAULT_TOKEN": agent.token,
+            "DBUS_SESSION_BUS_ADDRESS": "disabled:",
+        }
+        fields = [f"{name}={value}" for name, value in ROOT_CA.items()]
+        made = run(
+            tool("vault"),
+            "write",
+            "-field=certificate",
+            "pki/root/generate/internal",
+            *fields,
+            env=env,
+        )
+        root = x509.load_pem_x509_certificate(made.stdout.encode())
+        root.verify_directly_issued_by(root)
+        assert root.public_key().key_size == 2048
+        assert states(cluster, "pki/") == {key: ["active"]}
+
+        # The same call never brings back a key that has left the mount.
+        vault.ok("DELETE", "/pki/root")
+        with ThreadPoolExecutor() as pool:
+            pool.submit(vault.call, "POST", "/pki/root/generate/internal", **ROOT_CA)
+            [second] = wait_for(
+                "another job", lambda: states(cluster, "pki/").keys() - {key}
+            )
+            vault.call("DELETE", f"/pki/key/{second}")
+        assert states(cluster, second)[second] != ["pending"]
+
+    def test_a_program_that_is_started_again_gets_its_key(
+        self, cluster, agent, tmp_path
+    ):
+        key, _ = only_key(cluster, "hsm/")
+        command = pkcs11_command(
+            "--keypairgen", "--key-type", "rsa:2048", "--label", "mine"
+        )
+        made = run(*command, env=pkcs11_env(agent), timeout=GENERATION_SECONDS).stdout
+        assert "never extractable, local" in made
+        assert states(cluster, "hsm/") == {key: ["active"]}
+        files = [
+            "--input-file",
+            written(tmp_path / "message", MESSAGE),
+            "--output-file",
+            tmp_path / "signature",
+        ]
+        key_id = re.search(r"ID: +(\w+)", made)[1]
+        run(
+            *pkcs11_command(
+                "--sign", "--id", key_id, "--mechanism", "SHA256-RSA-PKCS", *files
+            ),
+            env=pkcs11_env(agent),
+        )
+        public = serialization.load_pem_public_key(
+            cluster.cli("key", "export-public", key).encode()
+        )
+        public.verify(
+            (tmp_path / "signature").read_bytes(),
+            MESSAGE,
+            padding.PKCS1v15(),
+            hashes.SHA256(),
+        )
+
+
+def test_google_enables_a_version_once_it_is_generated(cluster, agent, name):
+    client = gcp_client.connect_grpc(agent)
+    version = gcp_client.version(
+        gcp_client.create(client, RING, name, google_rsa("PSS_2048_SHA256"))
+    )
+    finish(cluster, name)
+    shown = client.get_crypto_key_version(name=version)
+    assert (shown.state.name, shown.algorithm.name) == (
+        "ENABLED",
+        "RSA_SIGN_PSS_2048_SHA256",
+    ) and shown.generate_time
+    public = serialization.load_pem_public_key(
+        client.get_public_key(name=version).pem.encode()
+    )
+    signature = client.asymmetric_sign({"name": version, "data": MESSAGE}).signature
+    public.verify(
+        signature,
+        MESSAGE,
+        padding.PSS(padding.MGF1(hashes.SHA256()), 32),
+        hashes.SHA256(),
+    )
+
+
+def test_a_ca_is_told_if_the_agents_threshold_rules_rsa_out(
+    cluster, start_agent, tmp_path, name
+):
+    agent = start_agent(
+        cluster,
+        args=[
+            "--config",
+            written(tmp_path / "agent.toml", "[new_keys]\nthreshold = 3\n"),
+        ],
+    )
+    vault = Api(agent.vault, agent.token)
+    ca = vault.enable("ssh", name)
+    for asked in {"key_type": "ssh-rsa"}, {"key_bits": 4096}:
+        ca.refuses(400, "takes 5 nodes", "config/ca", **asked)
+    assert re.search("is ed25519, and not RSA.*takes 5 nodes", ca.warnings("config/ca"))
+    vault.refuses(400, "takes 5 nodes", f"/transit/keys/{name}", type="rsa-2048")
+    with aws_client.refused("UnsupportedOperation", "takes 5 nodes"):
+        aws_client.create(
+            aws_client.connect(agent), KeySpec="RSA_2048", KeyUsage="SIGN_VERIFY"
+        )
+
+
+@pytest.mark.long
+def test_transit_keeps_the_settings_of_the_creating_call_also_after_a_deletion(
+    vault, name
+):
+    transit, keys = vault.at("transit"), set()
+    for _ in range(2):
+        shown = repeat(
+            transit, f"keys/{name}", type="rsa-2048", auto_rotate_period="720h"
+        )["data"]
+        assert (shown["type"], shown["auto_rotate_period"], shown["imported_key"]) == (
+            "rsa-2048",
+            720 * 3600,
+            False,
+        )
+        keys.add(
+            transit.ok("GET", f"keys/{name}").json()["data"]["keys"]["1"]["public_key"]
+        )
+        transit.write(f"keys/{name}/config", deletion_allowed=True)
+        transit.ok("DELETE", f"keys/{name}")
+    assert len(keys) == 2
+
+
+@pytest.mark.long
+def test_boto3_signs_with_a_generated_key(cluster, agent):
+    kms = aws_client.connect(agent)
+    key = kms.create_key(
+        KeySpec="RSA_2048", KeyUsage="SIGN_VERIFY", Description="Releases"
+    )["KeyMetadata"]["KeyId"]
+    finish(cluster, f"aws/{key}")
+    shown = aws_client.describe(kms, key)
+    assert (shown["KeyState"], shown["Origin"], shown["Description"]) == (
+        "Enabled",
+        "AWS_KMS",
+        "Releases",
+    )
+    signature = kms.sign(
+        KeyId=key, Message=MESSAGE, SigningAlgorithm="RSASSA_PKCS1_V1_5_SHA_256"
+    )["Signature"]
+    public = serialization.load_der_public_key(
+        kms.get_public_key(KeyId=key)["PublicKey"]
+    )
+    public.verify(signature, MESSAGE, padding.PKCS1v15(), hashes.SHA256())
+
+
+@pytest.mark.long
+def test_each_finished_call_of_a_ca_gets_a_key_of_its_own(cluster, vault, name):
+    pki = vault.enable("pki", name)
+    made = [
+        repeat(pki, "intermediate/generate/internal", common_name="Issuing")["data"]
+        for _ in range(2)
+    ]
+    assert all(
+        x509.load_pem_x509_csr(one["csr"].encode()).is_signature_valid for one in made
+    )
+    assert states(cluster, f"{name}/") == {one["key_id"]: ["active"] for one in made}
+    assert made[0]["key_id"] != made[1]["key_id"]
+    ssh = vault.enable("ssh", f"{name}-ssh")
+    assert repeat(ssh, "config/ca", key_bits=2048)["data"]["public_key"].startswith(
+        "ssh-rsa "
+    )
