@@ -21,8 +21,8 @@ pub const REPLY_BYTES: u64 = 16 << 20;
 /// How long both ends wait for a call to finish. It allows for an ECDSA set-up.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(150);
 
-/// An attribute that the module adds to the template of a new private RSA key. The requests of one call have the same random value.
-/// The agent refuses them with `CKR_PENDING` while the key is being generated.
+/// An attribute that the module adds to the template of a new private RSA key. The requests of one call have the same
+/// random value. The agent refuses them with `CKR_PENDING` while the key is being generated.
 pub const CALL_ID: CK_ATTRIBUTE_TYPE = CKA_VENDOR_DEFINED | 0x5359_4d01;
 
 /// Each value as the caller gives or gets it. Both ends run on one machine, so numbers are in its byte order.

@@ -164,7 +164,8 @@ impl Generator {
         }
     }
 
-    /// Creates a key unless it exists, or waits for whoever is creating it. For an RSA key, it fails as [`Generator::finish`] does.
+    /// Creates a key unless it exists, or waits for whoever is creating it. For an RSA key, it fails as
+    /// [`Generator::finish`] does.
     pub(crate) async fn provide(&self, name: &Name, template: Template) -> Result<Key, Error> {
         if template.rsa_size.is_some() {
             let key = Box::pin(self.join(name, template)).await?;

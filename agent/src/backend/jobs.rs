@@ -1,7 +1,7 @@
 //! RSA generations, which outlast the call that begins them.
 //!
-//! The agent remembers nothing of a job. The cluster runs at most one for the name of a key, and every repeat of a call arrives at the
-//! same name, so it finds that job at any agent.
+//! The agent remembers nothing of a job. The cluster runs at most one for the name of a key, and every repeat of a call
+//! arrives at the same name, so it finds that job at any agent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +17,8 @@ use super::generation::{Generator, Prepared, Template};
 use super::key::{Key, is_finished};
 use super::lifecycle::enforced;
 
-/// How long one call waits for a job. Three such calls fit into the 60 seconds of the `vault` command, and one into hvac's 30.
+/// How long one call waits for a job. Three such calls fit into the 60 seconds of the `vault` command, and one into
+/// hvac's 30.
 const PATIENCE: Duration = Duration::from_secs(15);
 /// The label of a key with a version that a call has asked for, and that no call has returned yet.
 const AWAITED: &str = "agent.awaited";
@@ -80,7 +81,8 @@ impl Generator {
         self.shown(name).await.map_err(|error| error.after_commit(begun.request_id))
     }
 
-    /// Like [`Generator::begin`], but returns a key that has the name already. An unfinished one must match the template.
+    /// Like [`Generator::begin`], but returns a key that has the name already. An unfinished one must match the
+    /// template.
     pub(crate) async fn join(&self, name: &Name, template: Template) -> Result<Key, Error> {
         if let Some(key) = self.find(name, &template).await? {
             return Ok(key);
@@ -143,8 +145,8 @@ impl Generator {
     pub(crate) async fn finish(&self, name: &Name, version: KeyVersion) -> Result<Key, Error> {
         self.wait(name, version).await?.ok_or_else(|| {
             let message = format!(
-                "version {version} of RSA key `{name}` is being generated, which can take minutes. The job goes on: repeat \
-                 this call until it succeeds. `symbolon key wait {name}` shows the progress"
+                "version {version} of RSA key `{name}` is being generated, which can take minutes. The job goes on: \
+                 repeat this call until it succeeds. `symbolon key wait {name}` shows the progress"
             );
             Error::new(ErrorCode::OperationRunning, message)
         })
@@ -156,10 +158,12 @@ impl Generator {
         changing(self.client.cancel_generation(key.name(), job.version)).await.map(drop)
     }
 
-    /// The name for the RSA key of a call that names none: `prefix`, and `digits` of a hash of `request`. Each repeat of the call gets
-    /// the same name until the key is [handed over](Generator::hand_over), or until `is_spent` says that it has served.
+    /// The name for the RSA key of a call that names none: `prefix`, and `digits` of a hash of `request`. Each repeat
+    /// of the call gets the same name until the key is [handed over](Generator::hand_over), or until `is_spent` says
+    /// that it has served.
     ///
-    /// The caller [marks](Generator::mark) the name before it begins a job. Without that mark, a finished key is never returned.
+    /// The caller [marks](Generator::mark) the name before it begins a job. Without that mark, a finished key is never
+    /// returned.
     pub(crate) async fn name_for(
         &self,
         (prefix, digits): (&str, usize),

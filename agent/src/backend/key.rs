@@ -108,7 +108,8 @@ async fn show(client: &Client, name: &Name) -> Result<Option<VerifiedKey>, Error
     }
 }
 
-/// A key that encrypts, signs or computes MACs. It has a current version, unless it [is unfinished](Key::is_unfinished).
+/// A key that encrypts, signs or computes MACs. It has a current version, unless it [is
+/// unfinished](Key::is_unfinished).
 #[derive(Debug, Clone)]
 pub(crate) struct Key {
     key: Arc<VerifiedKey>,

@@ -141,7 +141,8 @@ impl Mounted<'_> {
         })
     }
 
-    /// Takes the key from the mount, and cancels the generation of any other. It deletes nothing, and returns warnings of that.
+    /// Takes the key from the mount, and cancels the generation of any other. It deletes nothing, and returns warnings
+    /// of that.
     pub(crate) async fn unbind(&self) -> Result<Vec<String>> {
         let now = self.refreshed().await?;
         let mut keys = Box::pin(abandon_keys(self.caller, &self.mount.path, None)).await?;

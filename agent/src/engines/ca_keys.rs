@@ -1,6 +1,7 @@
 //! Generates the key of a PKI or SSH CA.
 //!
-//! An RSA key outlasts the call that asks for it, and nothing is written to the mount until a repeat of that call finds it finished.
+//! An RSA key outlasts the call that asks for it, and nothing is written to the mount until a repeat of that call finds
+//! it finished.
 
 use std::time::Duration;
 
@@ -66,7 +67,8 @@ fn template(suite: KeySuite, payloads: ContentRule) -> Template {
 }
 
 impl Mounted<'_> {
-    /// Generates a key below the mount. The name of a key is never used again, so it ends in digits that differ for each.
+    /// Generates a key below the mount. The name of a key is never used again, so it ends in digits that differ for
+    /// each.
     pub(super) async fn generate_key(&self, suite: Option<KeySuite>, bits: i64, new: NewKey<'_>) -> Result<CaKey> {
         let digits = hex::encode(random(NAME_DIGITS / 2));
         let name = named(&format!("{}/", self.mount.path), &format!("{KEY_PREFIX}{digits}"))?;
@@ -80,7 +82,8 @@ impl Mounted<'_> {
             let Some(obstacle) = obstacle else { return Box::pin(self.generate_rsa(bits, new)).await };
             if suite.is_some() || !fits_curve(suite, bits) {
                 return bad(format!(
-                    "{obstacle}; or run `symbolon key import NAME FILE` and give that name as `key_ref`; or name a curve in `key_type`"
+                    "{obstacle}; or run `symbolon key import NAME FILE` and give that name as `key_ref`; or name a \
+                     curve in `key_type`"
                 ));
             }
             warnings.push(format!("the key is {}, and not RSA as in Vault: {obstacle}", new.fallback));
@@ -119,13 +122,14 @@ impl Mounted<'_> {
         Ok(Box::pin(self.caller.generator.hand_over(&name)).await?)
     }
 
-    /// Warns a call that has got a curve of the RSA keys that earlier calls have left waiting. None also if the caller may not see them.
+    /// Warns a call that has got a curve of the RSA keys that earlier calls have left waiting. None also if the caller
+    /// may not see them.
     async fn waiting_warning(&self) -> Option<String> {
         let names = Box::pin(awaited_keys(self.caller, &self.mount.path)).await.ok()?;
         names.first().map(|name| {
             format!(
-                "an earlier call has asked for RSA key `{name}`, which this call does not use: repeat that call, or run \
-                 `symbolon key cancel` or `symbolon key delete`"
+                "an earlier call has asked for RSA key `{name}`, which this call does not use: repeat that call, \
+                 or run `symbolon key cancel` or `symbolon key delete`"
             )
         })
     }
@@ -150,8 +154,8 @@ async fn awaited_keys(caller: &Backend, mount: &Name) -> Result<Vec<Name>> {
     Ok(names)
 }
 
-/// Gives up the keys that calls in a mount are waiting for, or `only` one. Their jobs are cancelled. Returns those that had finished,
-/// which stay in the cluster.
+/// Gives up the keys that calls in a mount are waiting for, or `only` one. Their jobs are cancelled. Returns those that
+/// had finished, which stay in the cluster.
 pub(crate) async fn abandon_keys(caller: &Backend, mount: &Name, only: Option<&str>) -> Result<Vec<Name>> {
     let mut finished = Vec::new();
     for name in awaited_keys(caller, mount).await? {

@@ -5,17 +5,7 @@ from datetime import timedelta
 
 import pytest
 
-from aws_client import (
-    ARN,
-    MISSING_KEY,
-    connect,
-    create,
-    decrypt,
-    describe,
-    encrypt,
-    pages,
-    refused,
-)
+from aws_client import ARN, MISSING_KEY, connect, create, decrypt, describe, encrypt, pages, refused
 
 
 def test_a_new_key_is_described_as_aws_does(kms):
@@ -41,21 +31,9 @@ def test_a_new_key_is_described_as_aws_does(kms):
 def test_what_cannot_be_honoured_creates_no_key(kms):
     before = kms.list_keys(Limit=1000)["Keys"]
     for kind, reason, settings in [
-        (
-            "UnsupportedOperation",
-            "only sign",
-            {"KeySpec": "RSA_2048", "KeyUsage": "ENCRYPT_DECRYPT"},
-        ),
-        (
-            "UnsupportedOperation",
-            "RSA_1024",
-            {"KeySpec": "RSA_1024", "KeyUsage": "SIGN_VERIFY"},
-        ),
-        (
-            "UnsupportedOperation",
-            "P384",
-            {"CustomerMasterKeySpec": "ECC_NIST_P384", "KeyUsage": "SIGN_VERIFY"},
-        ),
+        ("UnsupportedOperation", "only sign", {"KeySpec": "RSA_2048", "KeyUsage": "ENCRYPT_DECRYPT"}),
+        ("UnsupportedOperation", "RSA_1024", {"KeySpec": "RSA_1024", "KeyUsage": "SIGN_VERIFY"}),
+        ("UnsupportedOperation", "P384", {"CustomerMasterKeySpec": "ECC_NIST_P384", "KeyUsage": "SIGN_VERIFY"}),
         ("UnsupportedOperation", "not be enforced", {"Policy": '{"Statement": []}'}),
         ("UnsupportedOperation", "key import", {"Origin": "EXTERNAL"}),
         ("UnsupportedOperation", "not replicated", {"MultiRegion": True}),
@@ -63,17 +41,9 @@ def test_what_cannot_be_honoured_creates_no_key(kms):
         ("UnsupportedOperation", "XksKeyId", {"XksKeyId": "outside"}),
         ("Validation", "KeyUsage", {"KeySpec": "HMAC_256"}),
         ("Validation", "KeyUsage", {"KeyUsage": "SIGN_VERIFY"}),
-        (
-            "Validation",
-            "differ",
-            {"KeySpec": "SYMMETRIC_DEFAULT", "CustomerMasterKeySpec": "RSA_2048"},
-        ),
+        ("Validation", "differ", {"KeySpec": "SYMMETRIC_DEFAULT", "CustomerMasterKeySpec": "RSA_2048"}),
         ("Validation", "Description", {"Description": "x" * 8193}),
-        (
-            "Tag",
-            "Too many",
-            {"Tags": [{"TagKey": str(number), "TagValue": ""} for number in range(51)]},
-        ),
+        ("Tag", "Too many", {"Tags": [{"TagKey": str(number), "TagValue": ""} for number in range(51)]}),
     ]:
         with refused(kind, reason):
             kms.create_key(**settings)
@@ -87,13 +57,7 @@ def test_the_description_can_be_changed_and_emptied(kms, own_key):
 
 
 def test_keys_that_do_not_exist(kms):
-    for missing in (
-        MISSING_KEY,
-        f"{ARN}key/{MISSING_KEY}",
-        "alias/missing",
-        f"{ARN}alias/missing",
-        "no key id",
-    ):
+    for missing in MISSING_KEY, f"{ARN}key/{MISSING_KEY}", "alias/missing", f"{ARN}alias/missing", "no key id":
         with refused("NotFound"):
             describe(kms, missing)
     for malformed in "arn:aws:s3:::bucket", f"{ARN}grant/1":
@@ -106,18 +70,14 @@ def test_keys_that_do_not_exist(kms):
 def test_all_regions_have_the_same_keys(agent, kms, key):
     elsewhere = connect(agent, region_name="us-east-2")
     assert describe(elsewhere, key)["Arn"] == key
-    assert describe(elsewhere, key.split("/")[1])["Arn"] == key.replace(
-        "eu-west-1", "us-east-2"
-    )
+    assert describe(elsewhere, key.split("/")[1])["Arn"] == key.replace("eu-west-1", "us-east-2")
     assert decrypt(elsewhere, encrypt(kms, key)) == b"data"
 
 
 def test_pages_of_keys_add_up(kms, key, other_key, signing_key, mac_key):
     everything = kms.list_keys(Limit=1000)
     assert not everything["Truncated"] and "NextMarker" not in everything
-    assert {key, other_key, signing_key, mac_key} <= {
-        entry["KeyArn"] for entry in everything["Keys"]
-    }
+    assert {key, other_key, signing_key, mac_key} <= {entry["KeyArn"] for entry in everything["Keys"]}
     *full, last = pages(kms, "list_keys", "Keys", 3)
     assert {len(page) for page in full} == {3} and last
     assert [entry for page in (*full, last) for entry in page] == everything["Keys"]
@@ -125,12 +85,7 @@ def test_pages_of_keys_add_up(kms, key, other_key, signing_key, mac_key):
 
 
 def test_bad_limits_and_markers(kms, key):
-    for operation in (
-        kms.list_keys,
-        kms.list_aliases,
-        kms.list_resource_tags,
-        kms.list_key_rotations,
-    ):
+    for operation in kms.list_keys, kms.list_aliases, kms.list_resource_tags, kms.list_key_rotations:
         of_key = {} if operation == kms.list_keys else {"KeyId": key}
         for limit in 0, 1001:
             with refused("Validation", "Limit"):
@@ -146,16 +101,9 @@ def test_rotation_changes_the_key_material_and_old_data_stays_readable(kms, own_
         assert kms.rotate_key_on_demand(KeyId=own_key)["KeyId"] == own_key
     current = describe(kms, own_key)["CurrentKeyMaterialId"]
 
-    [[second], [third]] = pages(
-        kms, "list_key_rotations", "Rotations", 1, KeyId=own_key
-    )
-    assert (
-        second["RotationDate"] < third["RotationDate"]
-        and third["RotationType"] == "ON_DEMAND"
-    )
-    materials = kms.list_key_rotations(
-        KeyId=own_key, IncludeKeyMaterial="ALL_KEY_MATERIAL"
-    )["Rotations"]
+    [[second], [third]] = pages(kms, "list_key_rotations", "Rotations", 1, KeyId=own_key)
+    assert second["RotationDate"] < third["RotationDate"] and third["RotationType"] == "ON_DEMAND"
+    materials = kms.list_key_rotations(KeyId=own_key, IncludeKeyMaterial="ALL_KEY_MATERIAL")["Rotations"]
     assert [(one["KeyMaterialId"], one["KeyMaterialState"]) for one in materials] == [
         (first, "NON_CURRENT"),
         (second["KeyMaterialId"], "NON_CURRENT"),
@@ -163,19 +111,10 @@ def test_rotation_changes_the_key_material_and_old_data_stays_readable(kms, own_
     ]
     assert len({first, second["KeyMaterialId"], current}) == 3
 
-    decrypted, moved = (
-        kms.decrypt(CiphertextBlob=old),
-        kms.re_encrypt(CiphertextBlob=old, DestinationKeyId=own_key),
-    )
+    decrypted, moved = kms.decrypt(CiphertextBlob=old), kms.re_encrypt(CiphertextBlob=old, DestinationKeyId=own_key)
     assert (decrypted["Plaintext"], decrypted["KeyMaterialId"]) == (b"data", first)
-    assert (moved["SourceKeyMaterialId"], moved["DestinationKeyMaterialId"]) == (
-        first,
-        current,
-    )
-    assert (
-        kms.generate_data_key(KeyId=own_key, NumberOfBytes=1)["KeyMaterialId"]
-        == current
-    )
+    assert (moved["SourceKeyMaterialId"], moved["DestinationKeyMaterialId"]) == (first, current)
+    assert kms.generate_data_key(KeyId=own_key, NumberOfBytes=1)["KeyMaterialId"] == current
 
 
 def test_automatic_rotation_counts_from_the_newest_version(kms, own_key):
@@ -183,31 +122,19 @@ def test_automatic_rotation_counts_from_the_newest_version(kms, own_key):
     for period, days in ({}, 365), ({"RotationPeriodInDays": 90}, 90):
         kms.enable_key_rotation(KeyId=own_key, **period)
         status = kms.get_key_rotation_status(KeyId=own_key)
-        assert (status["KeyRotationEnabled"], status["RotationPeriodInDays"]) == (
-            True,
-            days,
-        )
-        assert status["NextRotationDate"].timestamp() == pytest.approx(
-            (created + timedelta(days)).timestamp(), abs=1
-        )
+        assert (status["KeyRotationEnabled"], status["RotationPeriodInDays"]) == (True, days)
+        assert status["NextRotationDate"].timestamp() == pytest.approx((created + timedelta(days)).timestamp(), abs=1)
     for days in 89, 2561:
         with refused("Validation"):
             kms.enable_key_rotation(KeyId=own_key, RotationPeriodInDays=days)
     kms.disable_key_rotation(KeyId=own_key)
     status = kms.get_key_rotation_status(KeyId=own_key)
-    assert not status["KeyRotationEnabled"] and not status.keys() & {
-        "RotationPeriodInDays",
-        "NextRotationDate",
-    }
+    assert not status["KeyRotationEnabled"] and not status.keys() & {"RotationPeriodInDays", "NextRotationDate"}
 
 
 def test_only_encryption_keys_rotate(kms, signing_key, mac_key):
     for other in signing_key, mac_key:
-        for operation in (
-            kms.rotate_key_on_demand,
-            kms.enable_key_rotation,
-            kms.disable_key_rotation,
-        ):
+        for operation in kms.rotate_key_on_demand, kms.enable_key_rotation, kms.disable_key_rotation:
             with refused("UnsupportedOperation"):
                 operation(KeyId=other)
         assert not kms.get_key_rotation_status(KeyId=other)["KeyRotationEnabled"]

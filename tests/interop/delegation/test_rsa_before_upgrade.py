@@ -5,9 +5,7 @@ from engine_support import Api
 UPGRADE = "cluster upgrade --to 5"
 
 
-def test_a_default_ca_gets_a_curve_with_a_warning_and_rsa_is_refused(
-    cluster_of_version_3, start_agent
-):
+def test_a_default_ca_gets_a_curve_with_a_warning_and_rsa_is_refused(cluster_of_version_3, start_agent):
     agent = start_agent(cluster_of_version_3)
     vault = Api(agent.vault, agent.token)
     vault.refuses(400, "state version 5", "/transit/keys/new-rsa", type="rsa-2048")

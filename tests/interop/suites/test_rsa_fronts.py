@@ -41,11 +41,7 @@ def cluster(tmp_path_factory):
 @pytest.fixture(scope="module")
 def agent(cluster, tmp_path_factory):
     directory = tmp_path_factory.mktemp("agent")
-    with Agent(
-        cluster,
-        directory,
-        args=["--pkcs11", directory / "socket", "--pkcs11-generate", "hsm/"],
-    ) as agent:
+    with Agent(cluster, directory, args=["--pkcs11", directory / "socket", "--pkcs11-generate", "hsm/"]) as agent:
         yield agent
 
 
@@ -63,22 +59,13 @@ def pkcs11_env(agent):
 
 
 def google_rsa(algorithm):
-    return {
-        "purpose": "ASYMMETRIC_SIGN",
-        "version_template": {"algorithm": f"RSA_SIGN_{algorithm}"},
-    }
+    return {"purpose": "ASYMMETRIC_SIGN", "version_template": {"algorithm": f"RSA_SIGN_{algorithm}"}}
 
 
 def states(cluster, prefix):
     """Those of each version, for each key below a prefix."""
-    keys = [
-        key
-        for key in cluster.json("key", "list")["keys"]
-        if key["name"].startswith(prefix)
-    ]
-    return {
-        key["name"]: [version["state"] for version in key["versions"]] for key in keys
-    }
+    keys = [key for key in cluster.json("key", "list")["keys"] if key["name"].startswith(prefix)]
+    return {key["name"]: [version["state"] for version in key["versions"]] for key in keys}
 
 
 def only_key(cluster, prefix):
@@ -87,22 +74,13 @@ def only_key(cluster, prefix):
 
 
 def finish(cluster, key):
-    run(
-        BIN / "symbolon",
-        "key",
-        "wait",
-        key,
-        env=cluster.env(),
-        timeout=GENERATION_SECONDS,
-    )
+    run(BIN / "symbolon", "key", "wait", key, env=cluster.env(), timeout=GENERATION_SECONDS)
 
 
 def repeat(api, path, /, **body):
     """Repeats a call for as long as its job goes on."""
     deadline = time.monotonic() + GENERATION_SECONDS
-    while (
-        reply := api.call("POST", path, **body)
-    ).status_code == 503 and time.monotonic() < deadline:
+    while (reply := api.call("POST", path, **body)).status_code == 503 and time.monotonic() < deadline:
         pass
     assert reply.ok, reply.text
     return reply.json()
@@ -128,25 +106,11 @@ def first(cluster, agent, vault, tmp_path_factory, require):
         vault.enable(engine, mount)
     # One of these may be quick, but not all.
     for number in range(4):
-        cluster.cli(
-            "key",
-            "create",
-            f"ahead/{number}",
-            "--suite",
-            "rsa",
-            "--bits",
-            "4096",
-            "--no-wait",
-        )
+        cluster.cli("key", "create", f"ahead/{number}", "--suite", "rsa", "--bits", "4096", "--no-wait")
     kms = aws_client.connect(agent)
     # As in an SDK's own retries.
-    kms.meta.events.register(
-        "before-send",
-        lambda request, **_: request.headers.update({"amz-sdk-invocation-id": "1"}),
-    )
-    generate = pkcs11_command(
-        "--keypairgen", "--key-type", "rsa:2048", "--label", "mine"
-    )
+    kms.meta.events.register("before-send", lambda request, **_: request.headers.update({"amz-sdk-invocation-id": "1"}))
+    generate = pkcs11_command("--keypairgen", "--key-type", "rsa:2048", "--label", "mine")
     with (
         Agent(cluster, tmp_path_factory.mktemp("second")) as other,
         Process(generate, other.directory / "pkcs11.log", pkcs11_env(agent)) as program,
@@ -154,10 +118,7 @@ def first(cluster, agent, vault, tmp_path_factory, require):
     ):
 
         def at_both(path, **body):
-            return [
-                pool.submit(api.call, "POST", path, **body)
-                for api in (vault, Api(other.vault, other.token))
-            ]
+            return [pool.submit(api.call, "POST", path, **body) for api in (vault, Api(other.vault, other.token))]
 
         calls = {
             "create": at_both("/transit/keys/new", type="rsa-3072"),
@@ -165,14 +126,9 @@ def first(cluster, agent, vault, tmp_path_factory, require):
             "root": at_both("/pki/root/generate/internal", **ROOT_CA),
             "request": at_both("/gone/intermediate/generate/internal", key_type="rsa"),
             "ssh": at_both("/ssh/config/ca", key_type=None),
-            "aws": [
-                pool.submit(kms.create_key, KeySpec="RSA_3072", KeyUsage="SIGN_VERIFY")
-                for _ in range(2)
-            ],
+            "aws": [pool.submit(kms.create_key, KeySpec="RSA_3072", KeyUsage="SIGN_VERIFY") for _ in range(2)],
         }
-        replies = {
-            name: [call.result() for call in both] for name, both in calls.items()
-        }
+        replies = {name: [call.result() for call in both] for name, both in calls.items()}
         program.wait_for("its job", lambda: states(cluster, "hsm/"))
     return SimpleNamespace(**replies)
 
@@ -186,23 +142,13 @@ def unblocked(cluster, first):
 
 @pytest.mark.usefixtures("first")
 class TestWhileTheJobRuns:
-    def test_transit_has_one_job_for_a_key_and_deleting_cancels_it(
-        self, cluster, agent, vault, first
-    ):
+    def test_transit_has_one_job_for_a_key_and_deleting_cancels_it(self, cluster, agent, vault, first):
         for reply in first.create:
             assert_goes_on(reply)
-        for other in (
-            {"type": "rsa-2048"},
-            {"type": "ed25519"},
-            {"type": "rsa-3072", "auto_rotate_period": "720h"},
-        ):
+        for other in ({"type": "rsa-2048"}, {"type": "ed25519"}, {"type": "rsa-3072", "auto_rotate_period": "720h"}):
             vault.refuses(400, "RSA with 3072 bits", "/transit/keys/new", **other)
         transit = client_of(agent).secrets.transit
-        for call in (
-            transit.read_key,
-            transit.rotate_key,
-            lambda name: transit.sign_data(name, b64(MESSAGE)),
-        ):
+        for call in (transit.read_key, transit.rotate_key, lambda name: transit.sign_data(name, b64(MESSAGE))):
             with pytest.raises(VaultDown, match="being generated"):
                 call("new")
         assert "new" not in transit.list_keys()["data"]["keys"]
@@ -212,18 +158,10 @@ class TestWhileTheJobRuns:
         assert vault.write("/transit/keys/new", type="ed25519")["type"] == "ed25519"
 
     def test_encrypting_begins_no_job(self, cluster, vault):
-        vault.refuses(
-            400,
-            "not supported",
-            "/transit/encrypt/upsert",
-            type="rsa-2048",
-            plaintext="",
-        )
+        vault.refuses(400, "not supported", "/transit/encrypt/upsert", type="rsa-2048", plaintext="")
         assert not states(cluster, "upsert")
 
-    def test_a_rotation_has_one_job_and_the_old_version_signs(
-        self, cluster, vault, first
-    ):
+    def test_a_rotation_has_one_job_and_the_old_version_signs(self, cluster, vault, first):
         for reply in first.rotate:
             assert_goes_on(reply)
         assert states(cluster, "old") == {"old": ["active", "pending"]}
@@ -232,13 +170,7 @@ class TestWhileTheJobRuns:
     def test_a_root_has_one_job_of_vaults_default_size(self, cluster, vault, first):
         for reply in first.root:
             assert_goes_on(reply)
-        vault.refuses(
-            400,
-            "RSA with 2048 bits",
-            "/pki/root/generate/internal",
-            key_bits=4096,
-            **ROOT_CA,
-        )
+        vault.refuses(400, "RSA with 2048 bits", "/pki/root/generate/internal", key_bits=4096, **ROOT_CA)
         assert only_key(cluster, "pki/")[1] == ["pending"]
         vault.refuses(404, "", "/pki/issuers", "LIST")
 
@@ -258,26 +190,15 @@ class TestWhileTheJobRuns:
         assert states(cluster, key) == {key: ["failed"]}
 
     def test_aws_shows_a_key_as_creating(self, cluster, agent, first):
-        kms, (shown, again) = (
-            aws_client.connect(agent),
-            (reply["KeyMetadata"] for reply in first.aws),
-        )
+        kms, (shown, again) = (aws_client.connect(agent), (reply["KeyMetadata"] for reply in first.aws))
         key = shown["Arn"]
         assert shown == again == aws_client.describe(kms, key)
-        assert (shown["KeyState"], shown["Enabled"], shown["KeySpec"]) == (
-            "Creating",
-            False,
-            "RSA_3072",
-        )
+        assert (shown["KeyState"], shown["Enabled"], shown["KeySpec"]) == ("Creating", False, "RSA_3072")
         assert key in [listed["KeyArn"] for listed in kms.list_keys()["Keys"]]
         kms.create_alias(AliasName="alias/release", TargetKeyId=key)
         kms.tag_resource(KeyId=key, Tags=[{"TagKey": "team", "TagValue": "build"}])
         with aws_client.refused("KMSInvalidState", "being created"):
-            kms.sign(
-                KeyId="alias/release",
-                Message=MESSAGE,
-                SigningAlgorithm="RSASSA_PSS_SHA_256",
-            )
+            kms.sign(KeyId="alias/release", Message=MESSAGE, SigningAlgorithm="RSASSA_PSS_SHA_256")
         for call in kms.get_public_key, kms.disable_key, kms.enable_key:
             with aws_client.refused("KMSInvalidState", "being created"):
                 call(KeyId=key)
@@ -292,16 +213,11 @@ class TestWhileTheJobRuns:
         key = gcp_client.create(client, RING, name, settings, labels={"team": "build"})
         version = gcp_client.version(key)
         [shown] = client.list_crypto_key_versions(parent=key)
-        assert (shown.state.name, shown.algorithm.name) == (
-            "PENDING_GENERATION",
-            "RSA_SIGN_PKCS1_4096_SHA512",
-        )
+        assert (shown.state.name, shown.algorithm.name) == ("PENDING_GENERATION", "RSA_SIGN_PKCS1_4096_SHA512")
         assert not shown.generate_time
-        assert [
-            dict(one.labels)
-            for one in client.list_crypto_keys(parent=RING)
-            if one.name == key
-        ] == [{"team": "build"}]
+        assert [dict(one.labels) for one in client.list_crypto_keys(parent=RING) if one.name == key] == [
+            {"team": "build"}
+        ]
         with gcp_client.refused("ALREADY_EXISTS"):
             gcp_client.create(client, RING, name, settings)
         for call in (
@@ -312,144 +228,78 @@ class TestWhileTheJobRuns:
             with gcp_client.refused("FAILED_PRECONDITION", "PENDING_GENERATION"):
                 call()
         failed = client.destroy_crypto_key_version(name=version)
-        assert (
-            failed.state.name == "GENERATION_FAILED"
-            and "cancelled" in failed.generation_failure_reason
-        )
+        assert failed.state.name == "GENERATION_FAILED" and "cancelled" in failed.generation_failure_reason
         gcp_client.create(client, RING, name, gcp_client.ED25519)
         assert not client.get_crypto_key(name=key).labels
 
-    def test_google_adds_a_pending_version_to_an_imported_key(
-        self, cluster, agent, name
-    ):
-        client, key = (
-            gcp_client.connect(agent),
-            f"{RING}/cryptoKeys/{RsaKey(cluster, name).name}",
-        )
+    def test_google_adds_a_pending_version_to_an_imported_key(self, cluster, agent, name):
+        client, key = (gcp_client.connect(agent), f"{RING}/cryptoKeys/{RsaKey(cluster, name).name}")
         second = gcp_client.add_version(client, key)
-        shown = [
-            version.state.name
-            for version in client.list_crypto_key_versions(parent=key)
-        ]
+        shown = [version.state.name for version in client.list_crypto_key_versions(parent=key)]
         assert shown == ["ENABLED", "PENDING_GENERATION"]
         client.destroy_crypto_key_version(name=second)
         assert states(cluster, name) == {name: ["active", "failed"]}
 
-    def test_a_program_that_asks_for_another_size_under_its_label_is_refused(
-        self, cluster, agent
-    ):
-        command = pkcs11_command(
-            "--keypairgen", "--key-type", "rsa:3072", "--label", "mine"
-        )
+    def test_a_program_that_asks_for_another_size_under_its_label_is_refused(self, cluster, agent):
+        command = pkcs11_command("--keypairgen", "--key-type", "rsa:3072", "--label", "mine")
         assert run(*command, env=pkcs11_env(agent), check=False).returncode
         assert only_key(cluster, "hsm/")[1] == ["pending"]
 
     @pytest.mark.parametrize("tenant", [None, "acme"])
-    def test_a_token_with_policies_begins_and_cancels_jobs(
-        self, cluster, tmp_path, name, tenant
-    ):
+    def test_a_token_with_policies_begins_and_cancels_jobs(self, cluster, tmp_path, name, tenant):
         owner = Owner(cluster, name, tenant=tenant)
         with owner.agent(tmp_path) as served, ThreadPoolExecutor() as pool:
             root = Api(served.vault, owner.token)
-            root.write(
-                "/sys/policies/acl/all",
-                policy='path "*" { capabilities = ["create", "update", "delete"] }',
-            )
+            root.write("/sys/policies/acl/all", policy='path "*" { capabilities = ["create", "update", "delete"] }')
             created = root.ok("POST", "/auth/token/create", policies=["all"]).json()
             token = Api(served.vault, created["auth"]["client_token"])
             prefix = f"{tenant}/{name}" if tenant else name
-            for engine, path, body in (
-                ("ssh", "config/ca", {}),
-                ("transit", "keys/new", {"type": "rsa-4096"}),
-            ):
+            for engine, path, body in (("ssh", "config/ca", {}), ("transit", "keys/new", {"type": "rsa-4096"})):
                 mount = token.at(root.enable(engine, f"{name}-{engine}").mount)
                 waiting = pool.submit(mount.call, "POST", path, **body)
-                wait_for(
-                    "its job",
-                    lambda below=f"{prefix}-{engine}/": states(cluster, below),
-                )
+                wait_for("its job", lambda below=f"{prefix}-{engine}/": states(cluster, below))
                 mount.ok("DELETE", path)
                 # A client would repeat the call after a 5xx, and so begin the job again.
-                assert (
-                    waiting.result().status_code == 400
-                    or GOES_ON in waiting.result().text
-                )
+                assert waiting.result().status_code == 400 or GOES_ON in waiting.result().text
                 assert only_key(cluster, f"{prefix}-{engine}/")[1] == ["failed"]
 
 
 @pytest.mark.usefixtures("unblocked")
 class TestOnceTheJobIsDone:
-    def test_a_late_repeat_of_a_rotation_does_not_rotate_again(
-        self, cluster, agent, vault, start_agent
-    ):
+    def test_a_late_repeat_of_a_rotation_does_not_rotate_again(self, cluster, agent, vault, start_agent):
         finish(cluster, "old")
         reply = vault.ok("POST", "/transit/keys/old/rotate").json()
         assert "earlier call" in reply["warnings"][0]
         shown = reply["data"]
-        assert (shown["latest_version"], shown["type"], shown["imported_key"]) == (
-            2,
-            "rsa-2048",
-            True,
-        )
+        assert (shown["latest_version"], shown["type"], shown["imported_key"]) == (2, "rsa-2048", True)
         assert shown["imported_key_allow_rotation"]
         assert states(cluster, "old") == {"old": ["rotated", "active"]}
 
-        der = vault.ok("GET", "/transit/export/public-key/old/2?format=der").json()[
-            "data"
-        ]["keys"]["2"]
-        signature = vault.write(
-            "/transit/sign/old", input=b64(MESSAGE), signature_algorithm="pkcs1v15"
-        )["signature"]
+        der = vault.ok("GET", "/transit/export/public-key/old/2?format=der").json()["data"]["keys"]["2"]
+        signature = vault.write("/transit/sign/old", input=b64(MESSAGE), signature_algorithm="pkcs1v15")["signature"]
         signature = base64.b64decode(signature.removeprefix("vault:v2:"))
         public = serialization.load_der_public_key(base64.b64decode(der))
         public.verify(signature, MESSAGE, padding.PKCS1v15(), hashes.SHA256())
 
-        assert (
-            aws_client.describe(aws_client.connect(agent), "old")["Origin"] == "AWS_KMS"
-        )
-        versions = gcp_client.connect(agent).list_crypto_key_versions(
-            parent=f"{RING}/cryptoKeys/old"
-        )
-        assert [
-            (bool(one.import_time), bool(one.generate_time)) for one in versions
-        ] == [(True, False), (False, True)]
+        assert aws_client.describe(aws_client.connect(agent), "old")["Origin"] == "AWS_KMS"
+        versions = gcp_client.connect(agent).list_crypto_key_versions(parent=f"{RING}/cryptoKeys/old")
+        assert [(bool(one.import_time), bool(one.generate_time)) for one in versions] == [(True, False), (False, True)]
         console = start_agent(cluster, args=["--console", "127.0.0.1:0"])
-        url, headers = (
-            f"{console.address('console')}/key?name=old",
-            {"Authorization": f"Bearer {console.token}"},
-        )
+        url, headers = (f"{console.address('console')}/key?name=old", {"Authorization": f"Bearer {console.token}"})
         page = requests.get(url, headers=headers, timeout=PATIENCE_SECONDS).text
-        assert (
-            "version 1 was once whole" in page
-            and "threshold 2: the private key of version 2 was never" in page
-        )
+        assert "version 1 was once whole" in page and "threshold 2: the private key of version 2 was never" in page
 
         with ThreadPoolExecutor() as pool:
             pool.submit(vault.call, "POST", "/transit/keys/old/rotate")
-            wait_for(
-                "the next rotation", lambda: len(states(cluster, "old")["old"]) == 3
-            )
+            wait_for("the next rotation", lambda: len(states(cluster, "old")["old"]) == 3)
             cancel_all(cluster, "old")
 
-    def test_the_vault_command_gets_the_root_that_an_earlier_call_began(
-        self, cluster, agent, vault, tool
-    ):
+    def test_the_vault_command_gets_the_root_that_an_earlier_call_began(self, cluster, agent, vault, tool):
         key, _ = only_key(cluster, "pki/")
         finish(cluster, key)
-        env = {
-            "VAULT_ADDR": agent.vault,
-            "VAULT_TOKEN": agent.token,
-            "DBUS_SESSION_BUS_ADDRESS": "disabled:",
-        }
+        env = {"VAULT_ADDR": agent.vault, "VAULT_TOKEN": agent.token, "DBUS_SESSION_BUS_ADDRESS": "disabled:"}
         fields = [f"{name}={value}" for name, value in ROOT_CA.items()]
-        made = run(
-            tool("vault"),
-            "write",
-            "-field=certificate",
-            "pki/root/generate/internal",
-            *fields,
-            env=env,
-        )
+        made = run(tool("vault"), "write", "-field=certificate", "pki/root/generate/internal", *fields, env=env)
         root = x509.load_pem_x509_certificate(made.stdout.encode())
         root.verify_directly_issued_by(root)
         assert root.public_key().key_size == 2048
@@ -459,79 +309,36 @@ class TestOnceTheJobIsDone:
         vault.ok("DELETE", "/pki/root")
         with ThreadPoolExecutor() as pool:
             pool.submit(vault.call, "POST", "/pki/root/generate/internal", **ROOT_CA)
-            [second] = wait_for(
-                "another job", lambda: states(cluster, "pki/").keys() - {key}
-            )
+            [second] = wait_for("another job", lambda: states(cluster, "pki/").keys() - {key})
             vault.call("DELETE", f"/pki/key/{second}")
         assert states(cluster, second)[second] != ["pending"]
 
-    def test_a_program_that_is_started_again_gets_its_key(
-        self, cluster, agent, tmp_path
-    ):
+    def test_a_program_that_is_started_again_gets_its_key(self, cluster, agent, tmp_path):
         key, _ = only_key(cluster, "hsm/")
-        command = pkcs11_command(
-            "--keypairgen", "--key-type", "rsa:2048", "--label", "mine"
-        )
+        command = pkcs11_command("--keypairgen", "--key-type", "rsa:2048", "--label", "mine")
         made = run(*command, env=pkcs11_env(agent), timeout=GENERATION_SECONDS).stdout
         assert "never extractable, local" in made
         assert states(cluster, "hsm/") == {key: ["active"]}
-        files = [
-            "--input-file",
-            written(tmp_path / "message", MESSAGE),
-            "--output-file",
-            tmp_path / "signature",
-        ]
+        files = ["--input-file", written(tmp_path / "message", MESSAGE), "--output-file", tmp_path / "signature"]
         key_id = re.search(r"ID: +(\w+)", made)[1]
-        run(
-            *pkcs11_command(
-                "--sign", "--id", key_id, "--mechanism", "SHA256-RSA-PKCS", *files
-            ),
-            env=pkcs11_env(agent),
-        )
-        public = serialization.load_pem_public_key(
-            cluster.cli("key", "export-public", key).encode()
-        )
-        public.verify(
-            (tmp_path / "signature").read_bytes(),
-            MESSAGE,
-            padding.PKCS1v15(),
-            hashes.SHA256(),
-        )
+        run(*pkcs11_command("--sign", "--id", key_id, "--mechanism", "SHA256-RSA-PKCS", *files), env=pkcs11_env(agent))
+        public = serialization.load_pem_public_key(cluster.cli("key", "export-public", key).encode())
+        public.verify((tmp_path / "signature").read_bytes(), MESSAGE, padding.PKCS1v15(), hashes.SHA256())
 
 
 def test_google_enables_a_version_once_it_is_generated(cluster, agent, name):
     client = gcp_client.connect_grpc(agent)
-    version = gcp_client.version(
-        gcp_client.create(client, RING, name, google_rsa("PSS_2048_SHA256"))
-    )
+    version = gcp_client.version(gcp_client.create(client, RING, name, google_rsa("PSS_2048_SHA256")))
     finish(cluster, name)
     shown = client.get_crypto_key_version(name=version)
-    assert (shown.state.name, shown.algorithm.name) == (
-        "ENABLED",
-        "RSA_SIGN_PSS_2048_SHA256",
-    ) and shown.generate_time
-    public = serialization.load_pem_public_key(
-        client.get_public_key(name=version).pem.encode()
-    )
+    assert (shown.state.name, shown.algorithm.name) == ("ENABLED", "RSA_SIGN_PSS_2048_SHA256") and shown.generate_time
+    public = serialization.load_pem_public_key(client.get_public_key(name=version).pem.encode())
     signature = client.asymmetric_sign({"name": version, "data": MESSAGE}).signature
-    public.verify(
-        signature,
-        MESSAGE,
-        padding.PSS(padding.MGF1(hashes.SHA256()), 32),
-        hashes.SHA256(),
-    )
+    public.verify(signature, MESSAGE, padding.PSS(padding.MGF1(hashes.SHA256()), 32), hashes.SHA256())
 
 
-def test_a_ca_is_told_if_the_agents_threshold_rules_rsa_out(
-    cluster, start_agent, tmp_path, name
-):
-    agent = start_agent(
-        cluster,
-        args=[
-            "--config",
-            written(tmp_path / "agent.toml", "[new_keys]\nthreshold = 3\n"),
-        ],
-    )
+def test_a_ca_is_told_if_the_agents_threshold_rules_rsa_out(cluster, start_agent, tmp_path, name):
+    agent = start_agent(cluster, args=["--config", written(tmp_path / "agent.toml", "[new_keys]\nthreshold = 3\n")])
     vault = Api(agent.vault, agent.token)
     ca = vault.enable("ssh", name)
     for asked in {"key_type": "ssh-rsa"}, {"key_bits": 4096}:
@@ -539,28 +346,16 @@ def test_a_ca_is_told_if_the_agents_threshold_rules_rsa_out(
     assert re.search("is ed25519, and not RSA.*takes 5 nodes", ca.warnings("config/ca"))
     vault.refuses(400, "takes 5 nodes", f"/transit/keys/{name}", type="rsa-2048")
     with aws_client.refused("UnsupportedOperation", "takes 5 nodes"):
-        aws_client.create(
-            aws_client.connect(agent), KeySpec="RSA_2048", KeyUsage="SIGN_VERIFY"
-        )
+        aws_client.create(aws_client.connect(agent), KeySpec="RSA_2048", KeyUsage="SIGN_VERIFY")
 
 
 @pytest.mark.long
-def test_transit_keeps_the_settings_of_the_creating_call_also_after_a_deletion(
-    vault, name
-):
+def test_transit_keeps_the_settings_of_the_creating_call_also_after_a_deletion(vault, name):
     transit, keys = vault.at("transit"), set()
     for _ in range(2):
-        shown = repeat(
-            transit, f"keys/{name}", type="rsa-2048", auto_rotate_period="720h"
-        )["data"]
-        assert (shown["type"], shown["auto_rotate_period"], shown["imported_key"]) == (
-            "rsa-2048",
-            720 * 3600,
-            False,
-        )
-        keys.add(
-            transit.ok("GET", f"keys/{name}").json()["data"]["keys"]["1"]["public_key"]
-        )
+        shown = repeat(transit, f"keys/{name}", type="rsa-2048", auto_rotate_period="720h")["data"]
+        assert (shown["type"], shown["auto_rotate_period"], shown["imported_key"]) == ("rsa-2048", 720 * 3600, False)
+        keys.add(transit.ok("GET", f"keys/{name}").json()["data"]["keys"]["1"]["public_key"])
         transit.write(f"keys/{name}/config", deletion_allowed=True)
         transit.ok("DELETE", f"keys/{name}")
     assert len(keys) == 2
@@ -569,38 +364,21 @@ def test_transit_keeps_the_settings_of_the_creating_call_also_after_a_deletion(
 @pytest.mark.long
 def test_boto3_signs_with_a_generated_key(cluster, agent):
     kms = aws_client.connect(agent)
-    key = kms.create_key(
-        KeySpec="RSA_2048", KeyUsage="SIGN_VERIFY", Description="Releases"
-    )["KeyMetadata"]["KeyId"]
+    key = kms.create_key(KeySpec="RSA_2048", KeyUsage="SIGN_VERIFY", Description="Releases")["KeyMetadata"]["KeyId"]
     finish(cluster, f"aws/{key}")
     shown = aws_client.describe(kms, key)
-    assert (shown["KeyState"], shown["Origin"], shown["Description"]) == (
-        "Enabled",
-        "AWS_KMS",
-        "Releases",
-    )
-    signature = kms.sign(
-        KeyId=key, Message=MESSAGE, SigningAlgorithm="RSASSA_PKCS1_V1_5_SHA_256"
-    )["Signature"]
-    public = serialization.load_der_public_key(
-        kms.get_public_key(KeyId=key)["PublicKey"]
-    )
+    assert (shown["KeyState"], shown["Origin"], shown["Description"]) == ("Enabled", "AWS_KMS", "Releases")
+    signature = kms.sign(KeyId=key, Message=MESSAGE, SigningAlgorithm="RSASSA_PKCS1_V1_5_SHA_256")["Signature"]
+    public = serialization.load_der_public_key(kms.get_public_key(KeyId=key)["PublicKey"])
     public.verify(signature, MESSAGE, padding.PKCS1v15(), hashes.SHA256())
 
 
 @pytest.mark.long
 def test_each_finished_call_of_a_ca_gets_a_key_of_its_own(cluster, vault, name):
     pki = vault.enable("pki", name)
-    made = [
-        repeat(pki, "intermediate/generate/internal", common_name="Issuing")["data"]
-        for _ in range(2)
-    ]
-    assert all(
-        x509.load_pem_x509_csr(one["csr"].encode()).is_signature_valid for one in made
-    )
+    made = [repeat(pki, "intermediate/generate/internal", common_name="Issuing")["data"] for _ in range(2)]
+    assert all(x509.load_pem_x509_csr(one["csr"].encode()).is_signature_valid for one in made)
     assert states(cluster, f"{name}/") == {one["key_id"]: ["active"] for one in made}
     assert made[0]["key_id"] != made[1]["key_id"]
     ssh = vault.enable("ssh", f"{name}-ssh")
-    assert repeat(ssh, "config/ca", key_bits=2048)["data"]["public_key"].startswith(
-        "ssh-rsa "
-    )
+    assert repeat(ssh, "config/ca", key_bits=2048)["data"]["public_key"].startswith("ssh-rsa ")

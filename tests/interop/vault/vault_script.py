@@ -34,12 +34,7 @@ def keys(transit):
     transit.post("keys/k")
     transit.post("keys/k")
     transit.post("keys/k", type="ed25519")
-    transit.put(
-        "keys/Sign_1.a-b",
-        type="ed25519",
-        auto_rotate_period="36h",
-        differs=NOT_DERIVABLE,
-    )
+    transit.put("keys/Sign_1.a-b", type="ed25519", auto_rotate_period="36h", differs=NOT_DERIVABLE)
     transit.get("keys/Sign_1.a-b", differs=NOT_DERIVABLE)
     transit.post("keys/mac", type="hmac", key_size=32)
     transit.post("keys/derived", derived=True, differs=OWN_KDF)
@@ -62,9 +57,7 @@ def keys(transit):
     transit.post("keys/bad", convergent_encryption=True)
     transit.post("keys/bad", key_size=32)
     transit.post("keys/bad", type="hmac", key_size=16)
-    transit.post(
-        "keys/bad", type="hmac", key_size=32, derived=True, differs=CALLERS_FAULT
-    )
+    transit.post("keys/bad", type="hmac", key_size=32, derived=True, differs=CALLERS_FAULT)
     transit.post("keys/long", type="hmac", key_size=64, differs=OWN_MAC)
     for period in ("59m", "soon", -1):
         transit.post("keys/bad", auto_rotate_period=period)
@@ -72,9 +65,7 @@ def keys(transit):
     for name in ("-k", "k.", "a%20b", "a/b"):
         transit.post(f"keys/{name}")
 
-    transit.post(
-        "keys/open", exportable=True, allow_plaintext_backup=True, differs=NO_WHOLE_KEY
-    )
+    transit.post("keys/open", exportable=True, allow_plaintext_backup=True, differs=NO_WHOLE_KEY)
     transit.get("export/encryption-key/open", differs=NO_WHOLE_KEY)
     transit.get("backup/open", differs=NO_WHOLE_KEY)
     transit.get("export/encryption-key/k")
@@ -98,9 +89,7 @@ def versions(transit):
     for version in (0, 3, "3", 4, -1, "new"):
         transit.post("encrypt/k", plaintext=TEXT, key_version=version)
     transit.post("encrypt/k", plaintext=TEXT, key_version=2, differs=NEWEST_ONLY)
-    transit.post(
-        "decrypt/k", ciphertext=transit.post("rewrap/k", ciphertext=first)["ciphertext"]
-    )
+    transit.post("decrypt/k", ciphertext=transit.post("rewrap/k", ciphertext=first)["ciphertext"])
 
     config()
     config(min_decryption_version=4)
@@ -142,80 +131,42 @@ def deletion(transit):
         transit.delete("keys/k")
         transit.get("keys/k")
         transit.list("keys")
-        transit.post(
-            "decrypt/k", ciphertext=ciphertext, says="encryption key not found"
-        )
+        transit.post("decrypt/k", ciphertext=ciphertext, says="encryption key not found")
         transit.post("keys/k")
         transit.list("keys")
-        transit.post(
-            "decrypt/k", ciphertext=ciphertext, says="message authentication failed"
-        )
+        transit.post("decrypt/k", ciphertext=ciphertext, says="message authentication failed")
         transit.post("verify/k", input=TEXT, hmac=mac)
 
 
 def encryption(transit):
-    transit.post(
-        "decrypt/k", ciphertext="vault:v1:AAAA", says="encryption key not found"
-    )
-    transit.post(
-        "rewrap/k", ciphertext="vault:v1:AAAA", says="encryption key not found"
-    )
+    transit.post("decrypt/k", ciphertext="vault:v1:AAAA", says="encryption key not found")
+    transit.post("rewrap/k", ciphertext="vault:v1:AAAA", says="encryption key not found")
     transit.post("encrypt/k", says="missing plaintext")
     transit.post("encrypt/k", plaintext=TEXT, type="ed25519")
     transit.post("encrypt/k", plaintext=TEXT, type="rot13")
     transit.get("keys/k")
     for plaintext in (TEXT, OTHER, "", TEXT + "\n", b64(bytes(100_000))):
-        transit.post(
-            "decrypt/k",
-            ciphertext=transit.post("encrypt/k", plaintext=plaintext)["ciphertext"],
-        )
+        transit.post("decrypt/k", ciphertext=transit.post("encrypt/k", plaintext=plaintext)["ciphertext"])
     for plaintext in (BAD, "QQ", "-_-_", 7, [TEXT]):
         transit.post("encrypt/k", plaintext=plaintext)
     transit.post("encrypt/k", plaintext=None, differs=AMBIGUOUS)
     transit.post("encrypt/k", plaintext=TEXT, nonce=b64(bytes(12)))
-    transit.post(
-        "encrypt/k",
-        plaintext=TEXT,
-        nonce="",
-        context="",
-        associated_data="",
-        batch_input=None,
-    )
-    transit.post(
-        "encrypt/k",
-        plaintext=TEXT,
-        plaintxt=TEXT,
-        says="unrecognized parameters: [plaintxt]",
-    )
+    transit.post("encrypt/k", plaintext=TEXT, nonce="", context="", associated_data="", batch_input=None)
+    transit.post("encrypt/k", plaintext=TEXT, plaintxt=TEXT, says="unrecognized parameters: [plaintxt]")
 
     ciphertext = transit.post("encrypt/k", plaintext=TEXT)["ciphertext"]
     payload = ciphertext.removeprefix("vault:v1:")
     altered = payload[:-8] + ("B" if payload[-8] == "A" else "A") + payload[-7:]
-    transit.post(
-        "decrypt/k",
-        ciphertext=f"vault:v1:{altered}",
-        says="message authentication failed",
-    )
-    transit.post(
-        "decrypt/k", ciphertext=f"vault:v2:{payload}", says="version is too new"
-    )
+    transit.post("decrypt/k", ciphertext=f"vault:v1:{altered}", says="message authentication failed")
+    transit.post("decrypt/k", ciphertext=f"vault:v2:{payload}", says="version is too new")
     transit.post("decrypt/k", ciphertext=payload, says="no prefix")
     transit.post("decrypt/k", ciphertext=ciphertext + "\n")
-    for broken in (
-        "",
-        "vault:v1",
-        "vault:v1:",
-        "vault:v1:AAAA",
-        f"vault:v1:{BAD}",
-        f"vault:vx:{payload}",
-    ):
+    for broken in ("", "vault:v1", "vault:v1:", "vault:v1:AAAA", f"vault:v1:{BAD}", f"vault:vx:{payload}"):
         transit.post("decrypt/k", ciphertext=broken)
         transit.post("rewrap/k", ciphertext=broken)
     transit.post("decrypt/k")
     transit.post("encrypt/other", plaintext=TEXT)
-    transit.post(
-        "decrypt/other", ciphertext=ciphertext, says="message authentication failed"
-    )
+    transit.post("decrypt/other", ciphertext=ciphertext, says="message authentication failed")
 
     transit.post("keys/signs", type="ed25519", differs=NOT_DERIVABLE)
     transit.post("encrypt/signs", plaintext=TEXT)
@@ -224,45 +175,28 @@ def encryption(transit):
 
 
 def context(transit):
-    plain = transit.post("encrypt/plain", plaintext=TEXT, associated_data=OTHER)[
-        "ciphertext"
-    ]
+    plain = transit.post("encrypt/plain", plaintext=TEXT, associated_data=OTHER)["ciphertext"]
     for data in (OTHER, TEXT, ""):
         transit.post("decrypt/plain", ciphertext=plain, associated_data=data)
     transit.post("rewrap/plain", ciphertext=plain)
-    transit.post(
-        "encrypt/plain", plaintext=TEXT, associated_data=BAD, differs=CALLERS_FAULT
-    )
+    transit.post("encrypt/plain", plaintext=TEXT, associated_data=BAD, differs=CALLERS_FAULT)
     transit.post("encrypt/plain", plaintext=TEXT, context=BAD)
     plain = transit.post("encrypt/plain", plaintext=TEXT, context=TEXT)["ciphertext"]
     transit.post("decrypt/plain", ciphertext=plain, context=TEXT)
     transit.post("decrypt/plain", ciphertext=plain, differs=CONTEXT_BOUND)
 
     for value in (TEXT, OTHER, b64(b"long" * 5000)):
-        derived = transit.post("encrypt/derived", plaintext=TEXT, context=value)[
-            "ciphertext"
-        ]
-        derived = transit.post("rewrap/derived", ciphertext=derived, context=value)[
-            "ciphertext"
-        ]
+        derived = transit.post("encrypt/derived", plaintext=TEXT, context=value)["ciphertext"]
+        derived = transit.post("rewrap/derived", ciphertext=derived, context=value)["ciphertext"]
         transit.post("decrypt/derived", ciphertext=derived, context=value)
-        transit.post(
-            "decrypt/derived",
-            ciphertext=derived,
-            context=b64(b"x"),
-            says="message authentication failed",
-        )
+        transit.post("decrypt/derived", ciphertext=derived, context=b64(b"x"), says="message authentication failed")
     transit.get("keys/derived", differs=OWN_KDF)
     transit.post("decrypt/derived", ciphertext=derived, says="missing 'context'")
     transit.post("encrypt/derived", plaintext=TEXT, says="missing 'context'")
     transit.post("datakey/wrapped/derived", says="missing 'context'")
     wrapped = transit.post("datakey/wrapped/derived", context=TEXT)["ciphertext"]
-    transit.post(
-        "decrypt/derived", ciphertext=wrapped, context=TEXT, random="plaintext"
-    )
-    transit.post(
-        "keys/same", derived=True, convergent_encryption=True, differs=NO_WHOLE_KEY
-    )
+    transit.post("decrypt/derived", ciphertext=wrapped, context=TEXT, random="plaintext")
+    transit.post("keys/same", derived=True, convergent_encryption=True, differs=NO_WHOLE_KEY)
     transit.post("keys/signs", derived=True, type="ed25519", differs=NO_WHOLE_KEY)
 
 
@@ -275,12 +209,7 @@ def data_keys(transit):
     transit.post("datakey/wrapped/k", key_version=2)
     transit.post("datakey/other/k")
     key = transit.post("datakey/plaintext/k", random="plaintext")
-    assert (
-        transit.post("decrypt/k", ciphertext=key["ciphertext"], random="plaintext")[
-            "plaintext"
-        ]
-        == key["plaintext"]
-    )
+    assert transit.post("decrypt/k", ciphertext=key["ciphertext"], random="plaintext")["plaintext"] == key["plaintext"]
 
 
 def batches(transit):
@@ -290,13 +219,8 @@ def batches(transit):
     def ciphertexts(results):
         return [{"ciphertext": result["ciphertext"]} for result in results]
 
-    good, bad = (
-        {"plaintext": TEXT, "reference": "good"},
-        {"plaintext": BAD, "reference": "bad"},
-    )
-    sealed = ciphertexts(
-        batch("encrypt/k", good, {"plaintext": OTHER}, {"plaintext": ""})
-    )
+    good, bad = {"plaintext": TEXT, "reference": "good"}, {"plaintext": BAD, "reference": "bad"}
+    sealed = ciphertexts(batch("encrypt/k", good, {"plaintext": OTHER}, {"plaintext": ""}))
     batch("encrypt/k", good, plaintext=BAD)
     batch("encrypt/k", good, bad, good)
     batch("encrypt/k", good, bad, partial_failure_response_code=207)
@@ -308,52 +232,24 @@ def batches(transit):
     batch("decrypt/k", *sealed)
     batch("decrypt/k", *ciphertexts(batch("rewrap/k", *sealed)))
     for path in ("decrypt/k", "rewrap/k"):
-        batch(
-            path,
-            sealed[0] | {"reference": "good"},
-            {"ciphertext": "vault:v1:AAAA", "reference": "bad"},
-        )
+        batch(path, sealed[0] | {"reference": "good"}, {"ciphertext": "vault:v1:AAAA", "reference": "bad"})
         batch(path, sealed[0], sealed[0] | {"context": TEXT})
         batch(path, {"ciphertext": "x"})
-    batch(
-        "decrypt/k", sealed[0], {"ciphertext": "x"}, partial_failure_response_code=200
-    )
-    many = batch(
-        "encrypt/k", *({"plaintext": b64(b"%d" % number)} for number in range(150))
-    )
+    batch("decrypt/k", sealed[0], {"ciphertext": "x"}, partial_failure_response_code=200)
+    many = batch("encrypt/k", *({"plaintext": b64(b"%d" % number)} for number in range(150)))
     batch("decrypt/k", *ciphertexts(many))
 
-    one, two = ciphertexts(
-        batch("encrypt/derived", good | {"context": TEXT}, good | {"context": OTHER})
-    )
-    batch(
-        "decrypt/derived",
-        one | {"context": TEXT},
-        two | {"context": TEXT},
-        two | {"context": OTHER},
-    )
+    one, two = ciphertexts(batch("encrypt/derived", good | {"context": TEXT}, good | {"context": OTHER}))
+    batch("decrypt/derived", one | {"context": TEXT}, two | {"context": TEXT}, two | {"context": OTHER})
 
     transit.post("keys/s", type="ed25519", differs=NOT_DERIVABLE)
-    inputs = [
-        {"input": TEXT, "reference": "good"},
-        {"input": BAD, "reference": "bad"},
-        {},
-        {"input": ""},
-    ]
+    inputs = [{"input": TEXT, "reference": "good"}, {"input": BAD, "reference": "bad"}, {}, {"input": ""}]
     for action, field in (("sign", "signature"), ("hmac", "hmac")):
         proof = {field: batch(f"{action}/s", *inputs)[0][field]}
         batch(f"{action}/s", {"input": BAD})
-        batch(
-            "verify/s",
-            *(item | proof for item in inputs),
-            {"input": TEXT, field: "vault:v9:AAAA"},
-        )
+        batch("verify/s", *(item | proof for item in inputs), {"input": TEXT, field: "vault:v9:AAAA"})
         batch("verify/s", inputs[0] | proof, inputs[0])
-    batch(
-        "verify/s",
-        {"input": TEXT, "signature": "vault:v1:AAAA"},
-        {"input": TEXT, "hmac": "vault:v1:AAAA"},
-    )
+    batch("verify/s", {"input": TEXT, "signature": "vault:v1:AAAA"}, {"input": TEXT, "hmac": "vault:v1:AAAA"})
     for path in ("encrypt/k", "decrypt/k", "rewrap/k", "sign/s", "hmac/s", "verify/s"):
         batch(path)
     transit.post("encrypt/k", batch_input="text", differs=CALLERS_FAULT)
@@ -361,30 +257,16 @@ def batches(transit):
 
 def signatures(transit):
     transit.post("sign/s", input=TEXT, says="signing key not found")
-    transit.post(
-        "verify/s", input=TEXT, signature="vault:v1:AAAA", says="key not found"
-    )
+    transit.post("verify/s", input=TEXT, signature="vault:v1:AAAA", says="key not found")
     transit.post("keys/s", type="ed25519", differs=NOT_DERIVABLE)
     first = transit.post("sign/s", input=TEXT)["signature"]
     for message in (TEXT, OTHER, "", BAD):
         transit.post("verify/s", input=message, signature=first)
     transit.post("verify/s", signature=transit.post("sign/s")["signature"])
     transit.post("sign/s", input=BAD)
-    for path in (
-        "sign/s/sha2-512",
-        "sign/s/sha1",
-        "sign/s/none",
-        "sign/s/md5",
-        "sign/s/sha2-256/more",
-    ):
+    for path in ("sign/s/sha2-512", "sign/s/sha1", "sign/s/none", "sign/s/md5", "sign/s/sha2-256/more"):
         transit.post(path, input=TEXT)
-    transit.post(
-        "sign/s",
-        input=TEXT,
-        hash_algorithm="sha3-256",
-        signature_algorithm="pss",
-        salt_length="auto",
-    )
+    transit.post("sign/s", input=TEXT, hash_algorithm="sha3-256", signature_algorithm="pss", salt_length="auto")
     transit.post("sign/s", input=TEXT, hash_algorithm="md5")
     transit.post("sign/s", input=TEXT, marshaling_algorithm="xml")
     transit.post("sign/s", input=TEXT, prehashed=False, context=TEXT)
@@ -394,37 +276,18 @@ def signatures(transit):
     jws = transit.post("sign/s", input=TEXT, marshaling_algorithm="jws")["signature"]
     transit.post("verify/s", input=TEXT, signature=jws, marshaling_algorithm="jws")
     transit.post("verify/s", input=TEXT, signature=jws)
-    for broken in (
-        "",
-        "x",
-        "vault:v1",
-        "vault:v1:",
-        "vault:v1:AAAA",
-        f"vault:v1:{BAD}",
-        "vault:vx:AAAA",
-    ):
+    for broken in ("", "x", "vault:v1", "vault:v1:", "vault:v1:AAAA", f"vault:v1:{BAD}", "vault:vx:AAAA"):
         transit.post("verify/s", input=TEXT, signature=broken)
     transit.post("verify/s", input=TEXT, signature=first, hmac=first, differs=AMBIGUOUS)
     relabelled = first.replace(":v1:", ":v2:")
-    transit.post(
-        "verify/s", input=TEXT, signature=relabelled, says="version is too new"
-    )
+    transit.post("verify/s", input=TEXT, signature=relabelled, says="version is too new")
 
     transit.post("keys/s/rotate", differs=NOT_DERIVABLE)
-    for signature in (
-        first,
-        relabelled,
-        transit.post("sign/s", input=TEXT, key_version="0")["signature"],
-    ):
+    for signature in (first, relabelled, transit.post("sign/s", input=TEXT, key_version="0")["signature"]):
         transit.post("verify/s", input=TEXT, signature=signature)
     transit.post("sign/s", input=TEXT, key_version=1, differs=NEWEST_ONLY)
     transit.post("sign/s", input=TEXT, key_version=3, differs=CALLERS_FAULT)
-    transit.post(
-        "keys/s/config",
-        min_decryption_version=2,
-        min_encryption_version=2,
-        differs=NOT_DERIVABLE,
-    )
+    transit.post("keys/s/config", min_decryption_version=2, min_encryption_version=2, differs=NOT_DERIVABLE)
     transit.post("verify/s", input=TEXT, signature=first, says="too old")
     transit.post("keys/s/trim", min_available_version=2, differs=NOT_DERIVABLE)
     transit.get("export/public-key/s")
@@ -444,19 +307,10 @@ def macs(transit):
         first = transit.post(f"hmac/{key}", input=TEXT)["hmac"]
         assert transit.post(f"hmac/{key}/sha2-256", input=TEXT)["hmac"] == first
         transit.post(f"verify/{key}", input=OTHER, hmac=first)
-        transit.post(
-            f"verify/{key}",
-            input=TEXT,
-            hmac=first.replace(":v1:", ":v2:"),
-            says="version is too new",
-        )
+        transit.post(f"verify/{key}", input=TEXT, hmac=first.replace(":v1:", ":v2:"), says="version is too new")
         transit.post(f"keys/{key}/rotate")
         transit.post(f"verify/{key}", input=TEXT, hmac=first)
-        transit.post(
-            f"verify/{key}",
-            input=TEXT,
-            hmac=transit.post(f"hmac/{key}", input=TEXT)["hmac"],
-        )
+        transit.post(f"verify/{key}", input=TEXT, hmac=transit.post(f"hmac/{key}", input=TEXT)["hmac"])
         assert transit.post(f"hmac/{key}", input=TEXT, key_version=1)["hmac"] == first
         for version in (3, -1):
             transit.post(f"hmac/{key}", input=TEXT, key_version=version)
@@ -482,14 +336,7 @@ def macs(transit):
 
 
 def tools(transit):
-    for path in (
-        "random",
-        "random/1",
-        "random/platform",
-        "random/all/48",
-        "random/131072",
-        "/sys/tools/random/8",
-    ):
+    for path in ("random", "random/1", "random/platform", "random/all/48", "random/131072", "/sys/tools/random/8"):
         transit.post(path)
     for path in ("random/0", "random/moon", "random/moon/8", "random/platform/many"):
         transit.post(path)
@@ -514,30 +361,15 @@ def protocol(transit):
     for token in ("wrong", ""):
         transit.get("keys/k", token=token, says="permission denied")
         transit.get("/auth/token/lookup-self", token=token, says="permission denied")
-    transit.get(
-        "keys/k", token="", headers={"Authorization": f"Bearer {transit.token}"}
-    )
+    transit.get("keys/k", token="", headers={"Authorization": f"Bearer {transit.token}"})
     transit.get("keys/k", headers={"X-Vault-Wrap-TTL": "60"}, differs=NO_WRAPPING)
     for body in (b"[]", b'"text"', b"\xff", b"null", b""):
         transit.post("hash", body=body)
     for body in (b"{", b'{"input": }'):
         transit.post("hash", body=body, differs=CALLERS_FAULT)
-    transit.post(
-        "hash",
-        body=b'{"input": ""}',
-        headers={"Content-Type": "application/x-www-form-urlencoded"},
-    )
-    transit.post(
-        "hash", body=b'{"input": "%s"}' % (b"A" * (33 << 20)), differs=TOO_LARGE
-    )
-    for path in (
-        "encrypt/k",
-        "random",
-        "keys/k/rotate",
-        "keys/k/config",
-        "datakey/plaintext/k",
-        "sign/k/sha2-256",
-    ):
+    transit.post("hash", body=b'{"input": ""}', headers={"Content-Type": "application/x-www-form-urlencoded"})
+    transit.post("hash", body=b'{"input": "%s"}' % (b"A" * (33 << 20)), differs=TOO_LARGE)
+    for path in ("encrypt/k", "random", "keys/k/rotate", "keys/k/config", "datakey/plaintext/k", "sign/k/sha2-256"):
         transit.get(path)
     transit.delete("encrypt/k")
     transit.list("keys/k")
@@ -547,14 +379,7 @@ def protocol(transit):
 
 
 def system(transit):
-    for page in (
-        "health",
-        "health?activecode=299",
-        "health?activecode=x",
-        "seal-status",
-        "init",
-        "leader",
-    ):
+    for page in ("health", "health?activecode=299", "health?activecode=x", "seal-status", "init", "leader"):
         transit.get(f"/sys/{page}", token="")
     transit.call("HEAD", "/sys/health", token="")
     transit.get("/auth/token/lookup-self")
@@ -568,19 +393,8 @@ def kv_data(kv):
     kv.post("data/app", data={"user": "ann"}, options={"cas": 1}, says="check-and-set")
     kv.post("data/app", data={"user": "ann"}, options={"cas": 0})
     kv.post("data/app", data={"user": "bob"}, options={"cas": 0}, says="check-and-set")
-    kv.put(
-        "data/app",
-        data={"user": "zoë", "n": 2**40, "deep": {"a": [1, None], "b": 0.5}},
-        options={"cas": "1"},
-    )
-    for query in (
-        "",
-        "?version=0",
-        "?version=1",
-        "?version=3",
-        "?version=-1",
-        "?version=x",
-    ):
+    kv.put("data/app", data={"user": "zoë", "n": 2**40, "deep": {"a": [1, None], "b": 0.5}}, options={"cas": "1"})
+    for query in ("", "?version=0", "?version=1", "?version=3", "?version=-1", "?version=x"):
         kv.get(f"data/app{query}")
     kv.post("data/app", data={}, options={})
     kv.get("data/app?versoin=1", says="unrecognized parameters: [versoin]")
@@ -603,9 +417,7 @@ def kv_data(kv):
     kv.patch("data/patched", data={"a": 7}, options={"cas": 1}, says="check-and-set")
     kv.patch("data/patched", data={"a": 8}, options={"cas": 2})
     kv.patch("data/patched")
-    kv.patch(
-        "data/patched", data={"a": 9}, headers={"Content-Type": "application/json"}
-    )
+    kv.patch("data/patched", data={"a": 9}, headers={"Content-Type": "application/json"})
     kv.get("data/patched")
     for query in ("", "?depth=1", "?version=1", "?version=9"):
         kv.get(f"subkeys/patched{query}")
@@ -667,15 +479,7 @@ def kv_metadata(kv):
     kv.post("config", max_versions=0, cas_required=False, delete_version_after="0s")
     kv.post("metadata/a", max_versions=0, delete_version_after="0s")
     kv.patch("metadata/absent", max_versions=0)
-    for path in (
-        "application,prod",
-        "My%20App/db:5432",
-        "My%20App/a=%25%23%3F*",
-        "-%C3%A9",
-        "@a",
-        "a,b",
-        "a+2Cb+@",
-    ):
+    for path in ("application,prod", "My%20App/db:5432", "My%20App/a=%25%23%3F*", "-%C3%A9", "@a", "a,b", "a+2Cb+@"):
         kv.post(f"data/names/{path}", data={"path": path})
         kv.get(f"data/names/{path}")
     kv.list("metadata/names")
@@ -708,26 +512,10 @@ def kv_settings(kv):
     kv.post("data/b", data={}, says="check-and-set")
     kv.post("data/b", data={}, options={"cas": 0})
     kv.get("metadata/b")
-    kv.post(
-        "metadata/b",
-        custom_metadata={f"{number:0128}": "v" * 512 for number in range(64)},
-    )
+    kv.post("metadata/b", custom_metadata={f"{number:0128}": "v" * 512 for number in range(64)})
     kv.get("metadata/b")
     kv.post("metadata/b", max_versions=17, differs=KV_VERSION_LIMIT)
 
 
-TRANSIT = [
-    keys,
-    versions,
-    deletion,
-    encryption,
-    context,
-    data_keys,
-    batches,
-    signatures,
-    macs,
-    tools,
-    protocol,
-    system,
-]
+TRANSIT = [keys, versions, deletion, encryption, context, data_keys, batches, signatures, macs, tools, protocol, system]
 KV = [kv_data, kv_deletion, kv_metadata, kv_settings]

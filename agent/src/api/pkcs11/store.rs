@@ -1,8 +1,8 @@
 //! The objects that programs make, below the prefix of `--pkcs11-generate`.
 //!
-//! A program may change a label, and use one twice, so keys and certificates get names that mean nothing. What it calls them is in the catalog
-//! entry of that name: each attribute in a label `pkcs11.PART.VERSION.ATTRIBUTE`, in base64. So after a rotation, an id that a
-//! certificate or a DNSKEY record goes with does not lead to another key.
+//! A program may change a label, and use one twice, so keys and certificates get names that mean nothing. What it calls
+//! them is in the catalog entry of that name: each attribute in a label `pkcs11.PART.VERSION.ATTRIBUTE`, in base64. So
+//! after a rotation, an id that a certificate or a DNSKEY record goes with does not lead to another key.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -173,8 +173,8 @@ impl Store {
         name.map_err(|error| Error::new(ErrorCode::InvalidArgument, error.to_string()))
     }
 
-    /// The name for an RSA key. A program that is started again finds its job by the label and id of the private key. Without those,
-    /// only the requests of one call share a job.
+    /// The name for an RSA key. A program that is started again finds its job by the label and id of the private key.
+    /// Without those, only the requests of one call share a job.
     async fn rsa_name(&self, private: &Attributes, call_id: Option<Vec<u8>>) -> Result<Name, Error> {
         let names = [CKA_LABEL, CKA_ID].map(|kind| private.get(&kind).map(hex::encode).unwrap_or_default());
         let request = match call_id {
