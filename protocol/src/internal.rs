@@ -97,7 +97,8 @@ pub mod session {
 pub mod backup {
     pub use crate::api::backup::folder::{Chain, CustodianKey, Dealings, Receipts, Seat, StateFile, complete_dealers};
     pub use crate::api::backup::indexed::{
-        Dealer, Dealt, HEADER as HANDOVER_HEADER, HandoverWriter, INDEX_BYTES, Place, Places, verify_index,
+        Dealer, Dealt, HEADER as HANDOVER_HEADER, HandoverWriter, INDEX_BYTES, Place, Places,
+        THIRD_HEADER as THIRD_HANDOVER_HEADER, header as handover_header, verify_index,
     };
     pub use crate::api::backup::later::{LaterChanges, Withdrawal};
     pub use crate::api::backup::saved::{Provenance, SavedState, choose as choose_state};

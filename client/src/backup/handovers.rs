@@ -8,7 +8,9 @@ use std::path::Path;
 use symbolon_protocol::backup::VersionId;
 use symbolon_protocol::backup::handover::{Content, Handover};
 use symbolon_protocol::error::{ErrorCode, Refusal};
-use symbolon_protocol::internal::backup::{Dealt, HANDOVER_HEADER, INDEX_BYTES, Places, SavedState, verify_index};
+use symbolon_protocol::internal::backup::{
+    Dealt, HANDOVER_HEADER, INDEX_BYTES, Places, SavedState, THIRD_HANDOVER_HEADER, verify_index,
+};
 use symbolon_protocol::state::restore::RestoreRecord;
 
 use crate::base::error::Error;
@@ -37,7 +39,7 @@ impl HandoverFile {
         let file = path.is_file().then(|| File::open(path).ok())??;
         let mut header = vec![0; HANDOVER_HEADER.len()];
         file.read_exact_at(&mut header, 0).ok()?;
-        (header == HANDOVER_HEADER).then_some(Self(Unverified::OnDisk(file)))
+        [HANDOVER_HEADER, THIRD_HANDOVER_HEADER].contains(&header.as_slice()).then_some(Self(Unverified::OnDisk(file)))
     }
 
     /// Checks that it is for this restore. `label` names the file in messages.

@@ -116,15 +116,19 @@ impl Import<'_> {
         awaited
     }
 
-    /// Refuses a post-quantum or RSA version below state version 3, before anything is restored.
-    fn check_state_version(&self, view: &RestoreView) -> Result<(), Error> {
-        if self.is_upgraded || view.record.stage != Stage::Importing {
+    /// Refuses a version that the cluster's state version lacks, before anything is restored.
+    fn check_state_version(&self, view: &RestoreView, state_version: u32) -> Result<(), Error> {
+        if state_version >= STATE_VERSION_5 || view.record.stage != Stage::Importing {
             return Ok(());
         }
         for batch in self.awaited(view).chunks(BATCH) {
             let choices = self.choose(batch, &mut Vec::new())?;
             for Choice { resharing, .. } in choices {
                 let what = match &resharing.base {
+                    base if base.rsa_generation_threshold().is_some() => {
+                        "a generated RSA key, which needs state version 5"
+                    }
+                    _ if self.is_upgraded => continue,
                     base if base.is_post_quantum() => "post-quantum",
                     base if base.key.suite() == KeySuite::Rsa => "RSA",
                     _ => continue,
@@ -193,7 +197,8 @@ impl Client {
         let is_upgraded = self.supports_deletion().await?;
         let (handovers, mut state, mut warnings) = open(files, &view)?;
         let Applied { updates, known_until_ms } = evidence.apply(&mut state)?;
-        if self.state_version().await? < STATE_VERSION_5 && !state.supplement.fit_to_version_4() {
+        let state_version = self.state_version().await?;
+        if state_version < STATE_VERSION_5 && !state.supplement.fit_to_version_4() {
             let message = "the backup needs state version 5: it has suspended clients, external groups, administration by policy or large labels";
             return Err(Error::new(ErrorCode::WrongState, message).with_hint("run `symbolon cluster upgrade` first"));
         }
@@ -229,7 +234,7 @@ impl Client {
         }
 
         let mut import = Import { state, handovers, excluded: BTreeSet::new(), fixed, is_upgraded, progress };
-        import.check_state_version(&view)?;
+        import.check_state_version(&view, state_version)?;
         let mut missing = Vec::new();
         while view.record.stage == Stage::Importing {
             let attempt = self.attempt_import(&import, &view).await?;

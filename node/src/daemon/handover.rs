@@ -12,7 +12,7 @@ use symbolon_protocol::backup::snapshot::{Lineage, Origin, Snapshot, is_kept};
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::id::{ClusterId, KeyId};
 use symbolon_protocol::internal::CollectMap as _;
-use symbolon_protocol::internal::backup::{Dealer, Dealt, HANDOVER_HEADER, HandoverWriter, Increment, Secrets};
+use symbolon_protocol::internal::backup::{Dealer, Dealt, HandoverWriter, Increment, Secrets, handover_header};
 use symbolon_protocol::schema::private;
 use symbolon_protocol::state::records;
 use symbolon_protocol::table::{Overlay, StoreFault, Tables};
@@ -90,7 +90,7 @@ pub fn deal(config: &Path, invitation: &Path, fingerprint: &ClusterId, out: &Pat
     let count = dealings.len();
     let index = origin.index;
     let file = if let Some(term) = term {
-        let mut file = HANDOVER_HEADER.to_vec();
+        let mut file = handover_header(dealings.iter().map(|(base, _)| base)).to_vec();
         let mut writer = HandoverWriter::default();
         for (base, dealing) in dealings {
             file.append(&mut writer.push(&Dealt { dealer: loaded.me, base, dealing }));

@@ -133,7 +133,9 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> ClientService<C, T, S
             let answer = Box::pin(self.answer_envelope(account, &envelope)).await?;
             return Ok(SignReply { envelope: bytes_of(&answer), ..SignReply::default() });
         }
-        let request = take_request(call.unwrap_or_default())?;
+        let call = call.unwrap_or_default();
+        let verifiable = Verifiable::by(&call);
+        let request = take_request(call)?;
         self.authenticate(account, &request);
         let verified = self.core.coordinator().verify_arrival(&request).await;
         let in_flight = self.enter()?;
@@ -147,6 +149,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> ClientService<C, T, S
                 let own = request.clone();
                 let signing = Box::pin(async move { core.multiparty().coordinate(&own, verified, &messages).await });
                 let signed = run_on(&self.control, signing).await;
+                let signed = signed.and_then(|signed| verifiable.check_signer(&signed.core).map(|()| signed));
                 let Signatures { signatures, core, holders, attempts } =
                     self.note(&in_flight, "sign", &request, signed)?;
                 self.core.counters().signed(attempts);
@@ -296,6 +299,19 @@ impl Verifiable {
 
     fn includes(self, core: &CertificateCore) -> bool {
         self.suites.contains(&core.key.suite()) && knows_extensions_at(self.state_version, core)
+    }
+
+    /// Refuses a caller that knows the suite of a version but not its certificate. It may remember an earlier version
+    /// of the key, and would take the reply for a forgery.
+    fn check_signer(self, core: &CertificateCore) -> Result<(), Refusal> {
+        if self.includes(core) || !self.suites.contains(&core.key.suite()) {
+            return Ok(());
+        }
+        let message = format!(
+            "version {} of key `{}` is a generated RSA key, which this client cannot verify: install a newer release",
+            core.version, core.name
+        );
+        Err(Refusal::new(ErrorCode::Unsupported, message))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rand_core::OsRng;
 use symbolon_client::backup::folder::{self, Folder, in_file};
@@ -16,10 +16,11 @@ use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::{ClusterId, KeyVersion, NodeId};
 use symbolon_protocol::identity::Identity;
 use symbolon_protocol::internal::backup::{
-    Chain, CustodianKey, Dealer, Dealings, Dealt, HANDOVER_HEADER, HandoverWriter, INDEX_BYTES, LaterChanges, Seat,
-    StateFile,
+    Chain, CustodianKey, Dealer, Dealings, Dealt, HandoverWriter, INDEX_BYTES, LaterChanges, Seat, StateFile,
+    handover_header,
 };
 use symbolon_protocol::membership::Followed;
+use symbolon_protocol::suite::KeySuite;
 
 use super::json;
 use crate::cli::common::context::Context;
@@ -62,13 +63,26 @@ impl<'a> Opened<'a> {
         self.chain.origin.cluster
     }
 
-    /// Visits the valid dealings of every version that is not destroyed. `visit` returns the dealers that it blames.
-    fn each_set(&mut self, step: &'static str, mut visit: impl FnMut(&Dealings) -> Done<Vec<NodeId>>) -> Done {
+    /// The files with dealings of the versions that are not destroyed.
+    fn live_paths(&self) -> Done<Vec<(VersionId, PathBuf)>> {
         let live: BTreeSet<VersionId> = (self.chain.state.keys.iter())
             .flat_map(|(id, key)| key.live_versions().map(|(number, _)| (*id, number)))
             .collect();
         let mut paths = self.folder.dealings_paths()?;
         paths.retain(|(id, _)| live.contains(id));
+        Ok(paths)
+    }
+
+    /// The first line of a handover, which only RSA versions can change. Dealing reports the files that cannot be read.
+    fn handover_header(&self) -> Done<&'static [u8]> {
+        let rsa = self.live_paths()?.into_iter().filter(|((key, _), _)| key.suite() == KeySuite::Rsa);
+        let dealings = rsa.filter_map(|(_, path)| folder::read::<Dealings>(&path).ok());
+        Ok(handover_header(dealings.map(|dealings| dealings.part.certificate.core)))
+    }
+
+    /// Visits the valid dealings of every version that is not destroyed. `visit` returns the dealers that it blames.
+    fn each_set(&mut self, step: &'static str, mut visit: impl FnMut(&Dealings) -> Done<Vec<NodeId>>) -> Done {
+        let paths = self.live_paths()?;
         let meter = Meter::new(self.context);
         let mut count = meter.counter(step, paths.len());
         for (_, path) in paths {
@@ -207,7 +221,7 @@ impl<'a> Opened<'a> {
         let mut seat = None::<Seat>;
         let mut write = |bytes: &[u8]| file.write_all(bytes).map_err(|error| out.failed(&error));
         let mut dealt = BTreeSet::new();
-        write(HANDOVER_HEADER)?;
+        write(self.handover_header()?)?;
         self.each_set("dealing", |dealings| {
             let Some(own) = key.seat(&dealings.custody) else { return Ok(Vec::new()) };
             let own = seat.insert(own);

@@ -5,7 +5,7 @@ use rand_core::{CryptoRng, RngCore};
 use super::archive::{Archive, Part, SignedManifest, VerifiedArchive};
 use super::file::File as _;
 use super::handover::{Accepted, Content};
-use super::indexed::{Dealer, Dealt, HEADER, HandoverWriter};
+use super::indexed::{Dealer, Dealt, HandoverWriter, header};
 use super::saved::{Provenance, SavedState};
 use crate::base::error::Refusal;
 use crate::base::identity::Identity;
@@ -82,7 +82,7 @@ impl BackupFile {
         let handover = accepted.deal_archive(verified, key, rng, progress)?;
         let Some(state) = self.state.clone() else { return Ok(handover.to_file()) };
         let Content { dealer, dealings, source, .. } = handover.content;
-        let mut file = HEADER.to_vec();
+        let mut file = header(dealings.iter().map(|(base, _)| base)).to_vec();
         let mut writer = HandoverWriter::default();
         for (base, dealing) in dealings {
             file.append(&mut writer.push(&Dealt { dealer, base, dealing }));

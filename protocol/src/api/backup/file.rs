@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use sha2::{Digest as _, Sha256};
 
-use super::archive::Archive;
+use super::archive::{Archive, Part};
 use super::backup_file::BackupFile;
 use super::folder::{Dealings, Receipts, StateFile};
 use super::handover::{Handover, Invitation};
@@ -98,8 +98,17 @@ fn split_header(file: &[u8]) -> Option<((&str, &str), &[u8])> {
     KINDS.contains(&kind).then_some(((kind, format), rest))
 }
 
+/// The format of a file with these parts, and with a state if that has the additions.
+fn format_of(extended_state: Option<&Increment>, parts: &[Part]) -> &'static str {
+    let has_later_part = parts.iter().any(|part| part.certificate.core.needs_third_format());
+    if has_later_part || extended_state.is_some_and(Increment::needs_third_format) {
+        return THIRD;
+    }
+    extended_state.map_or(FIRST, |_| SECOND)
+}
+
 macro_rules! files {
-    ($($type:ty => $kind:literal, $is_text:literal $(, $extended_state:expr)?;)*) => {
+    ($($type:ty => $kind:literal, $is_text:literal $(, $format:expr)?;)*) => {
         $(
         impl File for $type {
             const KIND: &'static str = $kind;
@@ -108,8 +117,8 @@ macro_rules! files {
             const FORMATS: &'static [&'static str] = &[FIRST, SECOND, THIRD];
 
             fn format(&self) -> &'static str {
-                let extended_state: fn(&Self) -> Option<&Increment> = $extended_state;
-                extended_state(self).map_or(FIRST, |state| if state.needs_third_format() { THIRD } else { SECOND })
+                let format: fn(&Self) -> &'static str = $format;
+                format(self)
             }
             )?
         }
@@ -122,11 +131,13 @@ files! {
     Attestation => "key attestation", true;
     Custodian => "custodian", true;
     Archive => "backup", false;
-    BackupFile => "backup", false, BackupFile::increment;
+    BackupFile => "backup", false, |file| format_of(file.increment(), &file.contents().parts);
     Receipt => "backup receipt", true;
     Invitation => "restore invitation", true;
     Handover => "restore handover", false;
-    StateFile => "backup state", false, |file| file.increment.additions.is_some().then_some(&file.increment);
-    Dealings => "backup dealings", false;
+    StateFile => "backup state", false, |file| {
+        format_of(file.increment.additions.is_some().then_some(&file.increment), &[])
+    };
+    Dealings => "backup dealings", false, |file| format_of(None, std::slice::from_ref(&file.part));
     Receipts => "backup folder receipt", false;
 }

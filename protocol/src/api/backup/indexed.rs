@@ -4,6 +4,7 @@
 //! HEADER | Dealt | Dealt | ... | signed index | length of the signed index (u64)
 //! ```
 
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
 use super::archive::SignedManifest;
@@ -23,6 +24,8 @@ use crate::state::backup::snapshot::Lineage;
 
 /// The first line of the file.
 pub const HEADER: &[u8] = b"symbolon restore handover v2\n";
+/// The first line of a file that has a generated RSA version. It is as long as [`HEADER`], and the rest is alike.
+pub const THIRD_HEADER: &[u8] = b"symbolon restore handover v3\n";
 /// The largest index, in bytes: a full snapshot, its parts, and the places of the dealings.
 pub const INDEX_BYTES: u64 = 512 << 20;
 /// The largest dealing with its sharing, in bytes.
@@ -123,7 +126,12 @@ struct Index {
 }
 crate::wire_struct!(Index { restore, dealer, places });
 
-/// Encodes a handover. The caller writes [`HEADER`], and then whatever each method returns.
+/// The first line of a file with dealings of these sharings.
+pub fn header(sharings: impl IntoIterator<Item = impl Borrow<CertificateCore>>) -> &'static [u8] {
+    if sharings.into_iter().any(|core| core.borrow().needs_third_format()) { THIRD_HEADER } else { HEADER }
+}
+
+/// Encodes a handover. The caller writes its [`header`], and then whatever each method returns.
 #[derive(Debug)]
 pub struct HandoverWriter {
     length: u64,
