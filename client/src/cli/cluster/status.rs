@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use symbolon_client::{Client, Health};
 use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::readiness::Impact;
 
 use super::json;
@@ -91,7 +92,7 @@ async fn show(out: &Out, client: &Client, health: &Health, backup: Option<Summar
                 of(key.threshold),
                 of(key.holders),
                 of(key.usable),
-                format!("{:+}", key.margin),
+                if key.state == KeyState::Pending.name() { dash() } else { format!("{:+}", key.margin) },
                 key.shares_age_seconds.map_or_else(dash, |seconds| parse::format_age(seconds.saturating_mul(1000))),
                 list(&key.stale_names),
                 if key.open_epochs.is_empty() { dash() } else { "not yet erased".to_owned() },

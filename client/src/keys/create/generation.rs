@@ -422,6 +422,10 @@ pub(crate) fn is_certified(key: &VerifiedKey, version: KeyVersion, trust: &Trust
     let name = &key.view.name;
     let Some(view) = key.view.version(version) else { return Ok(false) };
     match view.state {
+        KeyState::Failed if view.attempts.is_empty() => {
+            let hint = "`symbolon audit log` shows who cancelled it; a new request begins another generation";
+            Err(Error::from(generation_failed(name, view, trust)).with_hint(hint))
+        }
         KeyState::Failed => Err(generation_failed(name, view, trust).into()),
         KeyState::Pending => Ok(false),
         KeyState::Revoked if view.certificate.is_none() || key.view.current < Some(version) => {
