@@ -6,7 +6,7 @@ use std::mem;
 use rand_core::CryptoRngCore;
 
 use super::message::{Body, GENERATE_CALL, SUBSHARE_CALL, send};
-use super::rsa::{RsaProgress, RsaRun};
+use super::rsa::RsaRun;
 use super::{Effect, Event, Host, Message, ShareId, reconcile};
 use crate::base::id::NodeId;
 use crate::base::step::Step;
@@ -18,6 +18,7 @@ use crate::sharing::generate::{
     self, Ceremony, FaultKind, FaultReport, Generate, OwnVotes, Phase, ShareSecret, Vote, VoteRefused,
 };
 use crate::sharing::redistribute::{self, Redistribute};
+use crate::state::keys::rsa_jobs::RsaProgress;
 use crate::state::keys::{post_quantum, rsa_jobs};
 use crate::state::records::OperationRecord;
 

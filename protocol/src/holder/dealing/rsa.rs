@@ -23,6 +23,7 @@ use crate::sharing::generate::{Ceremony, FaultKind, FaultReport, Participation, 
 use crate::sharing::rsa;
 use crate::sharing::rsa_generation::party::{Next, Outgoing, Party};
 use crate::sharing::rsa_generation::{Fault, Terms};
+use crate::state::keys::rsa_jobs::RsaProgress;
 use crate::state::records::OperationRecord;
 
 // Waiting is counted in polls, of which there are about three a second. A node that is stalled itself does not poll,
@@ -48,19 +49,6 @@ pub struct RsaMessage {
     pub payload: SecretBytes,
 }
 crate::wire_struct!(RsaMessage { attempt, round, payload });
-
-/// How far an attempt has come, by the word of one of its nodes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct RsaProgress {
-    /// The candidates that were tried.
-    pub candidates: u64,
-    /// Whether one of them has passed the first test, so that only seconds are left.
-    pub is_found: bool,
-    /// How long the attempt has run, in milliseconds.
-    pub elapsed_ms: u64,
-}
-crate::wire_struct!(RsaProgress { candidates, is_found, elapsed_ms });
 
 enum State {
     Computing(Box<Party>),

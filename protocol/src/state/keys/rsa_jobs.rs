@@ -14,7 +14,6 @@ use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
 use crate::base::wire::decode;
 use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::CertificateCore;
-use crate::holder::dealing::rsa::RsaProgress;
 use crate::model::suite::RsaSize;
 use crate::model::tenant::Tenant;
 use crate::sharing::generate::Ceremony;
@@ -160,6 +159,19 @@ pub(crate) fn check_vote(tables: &impl Tables, ceremony: &Ceremony, core: &Certi
     }
     refuse(ErrorCode::WrongState, "the vote is for an RSA key of another size or origin than was asked for")
 }
+
+/// How far an attempt has come, by the word of one of its nodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RsaProgress {
+    /// The candidates that were tried.
+    pub candidates: u64,
+    /// Whether one of them has passed the first test, so that only seconds are left.
+    pub is_found: bool,
+    /// How long the attempt has run, in milliseconds.
+    pub elapsed_ms: u64,
+}
+crate::wire_struct!(RsaProgress { candidates, is_found, elapsed_ms });
 
 /// The generation of an RSA key version, while it waits or runs.
 #[derive(Debug, Clone, PartialEq, Eq)]

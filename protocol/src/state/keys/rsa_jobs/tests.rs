@@ -459,7 +459,8 @@ fn a_vote_must_state_the_size_and_origin_that_were_asked_for() {
 #[test]
 fn a_generated_key_takes_no_imported_version() {
     let mut cluster = Cluster::new();
-    let [generated, imported] = [cluster.generate("generated"), cluster.import("imported", 2048)];
+    let generated = cluster.generate("generated");
+    let imported = cluster.import("imported", 2048);
     let token = Digest::from_bytes([9; 32]);
     let import = ImportCommand::Rotate { public_key: public_key(4096), token, action: rotation() };
     assert_eq!(code(cluster.ask(ROOT, Some(generated), import.clone())), ErrorCode::InvalidArgument);
