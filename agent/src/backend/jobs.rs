@@ -217,7 +217,7 @@ impl Generator {
 async fn is_retired(client: &Client, name: &Name) -> Result<bool, Error> {
     match client.peek_key(name).await {
         // A job may have begun just now.
-        Ok(key) => Ok(key.view.latest().is_some_and(|latest| is_finished(latest))),
+        Ok(key) => Ok(key.view.latest().is_some_and(is_finished)),
         Err(error) if error.code() == ErrorCode::NotFound => Ok(false),
         Err(error) => Err(error),
     }

@@ -190,7 +190,7 @@ fn origins(key: &VerifiedKey) -> Vec<Cell> {
         text(format!("Imported: the private key of version {versions} was once whole.")).toned(Tone::Warning)
     });
     let generated = generated.into_iter().map(|(threshold, versions)| {
-        let versions = cell::version_ranges(versions.into_iter());
+        let versions = cell::version_ranges(versions);
         text(format!("Generated at threshold {threshold}: the private key of version {versions} was never whole."))
     });
     imported.into_iter().chain(generated).collect()
