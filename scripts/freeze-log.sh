@@ -551,6 +551,22 @@ administration() {
   save 20-administration
 }
 
+# RSA generations that wait, are cancelled and finish.
+generated_rsa() {
+  local key
+  start_cluster 3
+  symbolon audit init
+  for key in abandoned ca waiting; do symbolon key create $key --suite rsa --bits 4096 --no-wait; done
+  for key in waiting ca abandoned; do symbolon key cancel $key; done
+  symbolon key create ca --suite rsa --bits 2048
+  symbolon key refresh ca
+  symbolon key rotate ca --bits 4096 --no-wait
+  symbolon key cancel ca
+  symbolon key rotate ca --no-wait
+  symbolon key suspend ca
+  save 21-generated-rsa
+}
+
 frozen_store() {
   mkdir -p "$logs/01-store"
   tar --extract --file "$store" --to-stdout ./admin/genesis >"$logs/01-store/genesis"
@@ -558,7 +574,7 @@ frozen_store() {
 }
 
 scenarios=("${@:3}")
-(($# > 2)) || scenarios=(frozen_store commands restore upgrade clock deadlines service folder logins imports rsa rsa_restore engines guards strict_restore owners issuers first_format incident administration)
+(($# > 2)) || scenarios=(frozen_store commands restore upgrade clock deadlines service folder logins imports rsa rsa_restore engines guards strict_restore owners issuers first_format incident administration generated_rsa)
 for scenario in "${scenarios[@]}"; do
   (mkdir "$files/$scenario" && cd "$files/$scenario" || exit; $scenario)
 done

@@ -30,6 +30,7 @@ const LIFETIME_MS: u64 = 60_000;
 pub struct Raw {
     runtime: Runtime,
     client: SymbolonClient<Channel>,
+    state_version: Option<u32>,
 }
 
 impl Raw {
@@ -45,7 +46,19 @@ impl Raw {
         let inside = runtime.enter();
         let client = SymbolonClient::new(serve::channel(address.to_owned(), config, CONNECT));
         drop(inside);
-        Self { runtime, client }
+        Self { runtime, client, state_version: None }
+    }
+
+    /// Signs and reads keys like a release whose newest state version is this one.
+    #[must_use]
+    pub const fn knowing(mut self, state_version: u32) -> Self {
+        self.state_version = Some(state_version);
+        self
+    }
+
+    fn call(&self, request: &SignedRequest) -> v1::Call {
+        let state_version = self.state_version.unwrap_or(0);
+        v1::Call { all_suites: self.state_version.is_some(), state_version, ..call(request) }
     }
 
     /// Sends an ordered request.
@@ -56,7 +69,7 @@ impl Raw {
     /// # Panics
     /// When it does not answer.
     pub fn order(&mut self, request: &SignedRequest) -> Result<v1::OrderReply, Refusal> {
-        let Self { runtime, client } = self;
+        let Self { runtime, client, .. } = self;
         wait(runtime, client.order(call(request)))
     }
 
@@ -68,8 +81,8 @@ impl Raw {
     /// # Panics
     /// When it does not answer.
     pub fn sign(&mut self, request: &SignedRequest, messages: &[&[u8]]) -> Result<v1::SignReply, Refusal> {
-        let sign = sign_call(request, messages);
-        let Self { runtime, client } = self;
+        let sign = v1::SignCall { call: Some(self.call(request)), ..sign_call(request, messages) };
+        let Self { runtime, client, .. } = self;
         wait(runtime, client.sign(sign))
     }
 
@@ -84,7 +97,7 @@ impl Raw {
             timeout_ms: 0,
         });
         let calls = tokio_stream::iter(calls.collect::<Vec<_>>());
-        let Self { runtime, client } = self;
+        let Self { runtime, client, .. } = self;
         let all = async { client.sign_stream(calls).await?.into_inner().collect::<Result<Vec<_>, _>>().await };
         let mut replies =
             runtime.block_on(async { timeout(ANSWER, all).await }).expect("an end in time").expect("a stream");
@@ -100,8 +113,9 @@ impl Raw {
     /// # Panics
     /// When it does not answer.
     pub fn show_key(&mut self, request: &SignedRequest) -> Result<v1::KeyReply, Refusal> {
-        let Self { runtime, client } = self;
-        wait(runtime, client.show_key(call(request)))
+        let call = self.call(request);
+        let Self { runtime, client, .. } = self;
+        wait(runtime, client.show_key(call))
     }
 
     /// Sends a command that the node answers itself.
@@ -112,7 +126,7 @@ impl Raw {
     /// # Panics
     /// When it does not answer.
     pub fn query(&mut self, request: &SignedRequest) -> Result<v1::QueryReply, Refusal> {
-        let Self { runtime, client } = self;
+        let Self { runtime, client, .. } = self;
         wait(runtime, client.query(v1::QueryCall { call: Some(call(request)), ..Default::default() }))
     }
 
@@ -128,7 +142,7 @@ impl Raw {
         request: &SignedRequest,
         proved: v1::Current,
     ) -> Result<v1::ListKeysReply, Refusal> {
-        let Self { runtime, client } = self;
+        let Self { runtime, client, .. } = self;
         wait(runtime, client.list_keys(v1::Call { current: Some(proved), ..call(request) }))
     }
 
@@ -140,7 +154,7 @@ impl Raw {
     /// # Panics
     /// When the node does not answer in time.
     pub fn audit_to_confirm(&mut self, request: &SignedRequest) -> Result<v1::AuditReply, Refusal> {
-        let Self { runtime, client } = self;
+        let Self { runtime, client, .. } = self;
         wait(runtime, client.audit(v1::Call { current: Some(v1::Current::default()), ..call(request) }))
     }
 }

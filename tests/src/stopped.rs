@@ -1,5 +1,6 @@
 //! The store and the key slots of a stopped node, as whoever has its disk sees them.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use symbolon_node::config::Config;
@@ -62,6 +63,18 @@ pub fn share(config: &Path, core: &CertificateCore) -> Option<ShareSecret> {
     let record = store.get(Column::Private, &row).expect("a readable store");
     close(store);
     unseal(&FileVault::new(slots).expect("a vault"), &row, &record?).ok()
+}
+
+/// The rows of a stopped node that are not replicated.
+///
+/// # Panics
+/// As [`share`].
+#[must_use]
+pub fn private_rows(config: &Path) -> BTreeMap<Vec<u8>, Vec<u8>> {
+    let Stopped { store, .. } = Stopped::open(config);
+    let rows = store.scan(Column::Private, b"", b"", usize::MAX).expect("a readable store");
+    close(store);
+    rows.into_iter().collect()
 }
 
 /// Replaces a stopped node's share of a certificate core.

@@ -53,6 +53,7 @@ mod restart;
 mod restore;
 mod routine;
 mod rsa;
+mod rsa_generation;
 mod rules;
 mod search;
 mod second_factor;

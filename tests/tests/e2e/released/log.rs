@@ -91,8 +91,12 @@ const VERSION_4: Tags = &[
 ];
 
 /// The ordered commands that state version 5 adds.
-const VERSION_5: Tags =
-    &[("ClientCommand", &[5..=6]), ("ApprovalCommand", &[1..=1, 3..=3]), ("Delegation", &[12..=13])];
+const VERSION_5: Tags = &[
+    ("ClientCommand", &[5..=6]),
+    ("ApprovalCommand", &[1..=1, 3..=3]),
+    ("Delegation", &[12..=13]),
+    ("KeyCommand", &[10..=12]),
+];
 
 fn each(tags: Tags) -> BTreeSet<(&'static str, u8)> {
     tags.iter().flat_map(|(name, ranges)| ranges.iter().cloned().flatten().map(|tag| (*name, tag))).collect()
