@@ -28,6 +28,33 @@ pub fn session(attempt: &Digest, bits: u32) -> [u8; 32] {
     hash("rsa-generation/session", &[attempt.as_bytes(), &bits.to_be_bytes()])
 }
 
+/// The members of each group: the holders of each piece, and then the pairs.
+fn members_of_groups(threshold: usize) -> Vec<Vec<usize>> {
+    let parties = 2 * threshold - 1;
+    let sets = |size: usize| (0..1u32 << parties).filter(move |set| set.count_ones() as usize == size);
+    let members = |set: u32| Vec::from_iter((0..parties).filter(|party| (set >> party) & 1 == 1));
+    sets(threshold - 1).map(|lacking| !lacking).chain(sets(2)).map(members).collect()
+}
+
+/// What party `from` reveals to party `to`, found among `draws` by the commitments in its `first_message`.
+#[must_use]
+pub fn reveal_among(
+    session: &[u8; 32],
+    threshold: usize,
+    from: u8,
+    to: u8,
+    first_message: &[u8],
+    draws: &[[u8; 32]],
+) -> Vec<u8> {
+    let is_committed = |number: u16, draw: &[u8; 32]| {
+        let commitment = hash("replicated/commitment", &[session, &number.to_be_bytes(), &[from], draw]);
+        first_message.as_rchunks::<32>().1.contains(&commitment)
+    };
+    let groups = (0u16..).zip(members_of_groups(threshold));
+    let common = groups.filter(|(_, members)| members.contains(&from.into()) && members.contains(&to.into()));
+    common.filter_map(|(number, _)| draws.iter().find(|draw| is_committed(number, draw))).flatten().copied().collect()
+}
+
 /// The holders of each piece, and then the pairs. `revealed` gives the private message from one party to another.
 /// `None` if one is missing or too short.
 pub fn groups<'a>(
@@ -35,12 +62,8 @@ pub fn groups<'a>(
     threshold: usize,
     revealed: impl Fn(usize, usize) -> Option<&'a [u8]>,
 ) -> Option<Vec<Group>> {
-    let parties = 2 * threshold - 1;
-    let sets = |size: usize| (0..1u32 << parties).filter(move |set| set.count_ones() as usize == size);
-    let members = |set: u32| Vec::from_iter((0..parties).filter(|party| (set >> party) & 1 == 1));
-    let all = Vec::from_iter(sets(threshold - 1).map(|lacking| !lacking).chain(sets(2)).map(members));
     let mut groups: Vec<Group> = Vec::new();
-    for (number, members) in (0u16..).zip(all) {
+    for (number, members) in (0u16..).zip(members_of_groups(threshold)) {
         let mut contributions = Vec::new();
         for &from in &members {
             let to = *members.iter().find(|member| **member != from)?;

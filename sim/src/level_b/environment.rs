@@ -1,5 +1,7 @@
 //! Clock and entropy of a simulated node.
 
+use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -68,6 +70,24 @@ impl SharedRng {
     }
 }
 
+thread_local! {
+    /// The latest draws of 32 bytes in this thread's simulation, among which are the nodes' secrets.
+    static DRAWS: RefCell<VecDeque<[u8; 32]>> = RefCell::default();
+}
+
+/// The last 1,024 draws of 32 bytes.
+pub(crate) fn recent_draws() -> Vec<[u8; 32]> {
+    DRAWS.with_borrow(|draws| draws.iter().copied().collect())
+}
+
+fn note_draw(bytes: &[u8]) {
+    let Ok(draw) = bytes.try_into() else { return };
+    DRAWS.with_borrow_mut(|draws| {
+        draws.truncate(1_023);
+        draws.push_front(draw);
+    });
+}
+
 impl RngCore for SharedRng {
     fn next_u32(&mut self) -> u32 {
         self.stream().next_u32()
@@ -77,6 +97,7 @@ impl RngCore for SharedRng {
     }
     fn fill_bytes(&mut self, dest: &mut [u8]) {
         self.stream().fill_bytes(dest);
+        note_draw(dest);
     }
     fn try_fill_bytes(&mut self, dest: &mut [u8]) -> Result<(), Error> {
         self.stream().try_fill_bytes(dest)

@@ -204,7 +204,7 @@ fn an_imported_key_rotates_by_importing_a_new_private_key() {
     sh.fails(2, "only RSA keys rotate by import", "symbolon key rotate ed --import b.pem");
     sh.fails(2, "only RSA keys rotate by import", "symbolon key rotate a --import ed.pem");
     sh.fails(3, "import key", "symbolon --identity ann key rotate a --import b.pem");
-    sh.ok("symbolon key rotate --all --dry-run").prints("0 done, 0 failed, 2 pending, 0 skipped");
+    sh.ok("symbolon key rotate --all --dry-run").prints("0 done, 0 failed, 1 pending, 1 skipped");
 
     sh.ok(&format!("{}; cp signature first", signs_like("a", "a.pem")));
     sh.ok("symbolon key suspend a; symbolon key rotate a --import b.pem").says("was suspended and signs again");

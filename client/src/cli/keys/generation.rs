@@ -62,7 +62,18 @@ pub(super) async fn wait(context: &Context, Target { key: name }: Target) -> Don
         let message = format!("key `{name}` has suite {}, and only RSA keys are generated as a job", key.suite());
         return usage(message, &format!("`symbolon key show {name}` shows its versions"));
     }
-    finish(context, &client, &name, key.view.latest().map_or(KeyVersion::FIRST, |latest| latest.number)).await
+    let latest = key.view.latest();
+    let awaits_shares = latest.is_some_and(|latest| latest.certificate.is_none() && latest.running.is_some());
+    if awaits_shares
+        && client.rsa_job_of(&key).await?.is_none()
+        && client.peek_key(&name).await?.view.latest() == latest
+    {
+        let error = Error::new(ErrorCode::WrongState, format!("key `{name}` waits for an import, not a generation"));
+        return Err(error
+            .with_hint(format!("repeat the import, or end it with `symbolon key import {name} --cancel`"))
+            .into());
+    }
+    finish(context, &client, &name, latest.map_or(KeyVersion::FIRST, |latest| latest.number)).await
 }
 
 pub(super) async fn cancel(context: &Context, Target { key: name }: Target) -> Done {

@@ -102,24 +102,23 @@ impl Client {
             key.view.tags.get(PREDECESSOR) == Some(&predecessor)
                 && (key.suite(), &key.view.policy, holders(key)) == (suite, &old.view.policy, holders(old))
         };
+        let is_taken = || {
+            let message = format!(
+                "key `{name}` exists, and is not a successor of `{predecessor}` with suite {suite} and the same holders and rules"
+            );
+            Error::new(ErrorCode::AlreadyExists, message).with_hint("choose another name for the successor")
+        };
         match self.show_key(name).await {
             Ok(key) if key.view.current.is_none() => {}
             Ok(key) if is_successor(&key) => return Ok(key),
-            Ok(_) => {
-                let message = format!(
-                    "key `{name}` exists, and is not a successor of `{predecessor}` with suite {suite} and the same holders and rules"
-                );
-                return Err(
-                    Error::new(ErrorCode::AlreadyExists, message).with_hint("choose another name for the successor")
-                );
-            }
+            Ok(_) => return Err(is_taken()),
             Err(error) if error.code() == ErrorCode::NotFound => {}
             Err(error) => return Err(error),
         }
         let mut key = NewKey::new(self.plan_rotation(old, &PlanOptions::default()).await?);
         key.tags = old.view.tags.clone();
         key.policy = old.view.policy.clone();
-        key.tags.insert(PREDECESSOR.to_owned(), predecessor);
+        key.tags.insert(PREDECESSOR.to_owned(), predecessor.clone());
         let is_backed_up =
             self.backups_of(&old.view.name).await?.keys.iter().any(|key| key.inclusion.is_effective(old.time_ms));
         let backed_up = if is_backed_up { Some(self.with_backup().await?.0) } else { None };
@@ -127,7 +126,8 @@ impl Client {
         if suite == KeySuite::Rsa
             && let Some(version) = Box::pin(client.resumable_rsa_key(name, &key, CreateOptions::default())).await?
         {
-            return Box::pin(self.await_version(name, version)).await;
+            let resumed = Box::pin(self.await_version(name, version)).await?;
+            return if is_successor(&resumed) { Ok(resumed) } else { Err(is_taken()) };
         }
         Ok(client.create_key_for(name, suite, key).await?.key)
     }

@@ -118,8 +118,8 @@ impl Client {
         self.queue(self.prepare_for(command, id, VersionSelector::Active)?, id, &key.view.name).await
     }
 
-    /// The version of an RSA key that is being generated, with its job. A majority of the voters confirms the size and
-    /// the threshold. The rest is one node's word, and there is progress only if a generator answers.
+    /// The version of an RSA key that is being generated, with its job. A majority of the voters confirms the size, the
+    /// threshold and the holders. The rest is one node's word, and there is progress only if a generator answers.
     ///
     /// # Errors
     /// As [`Client::show_key`].
@@ -137,7 +137,7 @@ impl Client {
             return Ok(None);
         }
         let request = self.prepare_show(key.view.id, version.number)?;
-        let terms = |(job, _): Shown| job.map(|job| (job.size, job.threshold));
+        let terms = |(job, _): Shown| job.map(|job| (job.size, job.threshold, job.generators, job.awaited));
         let (job, _) = self.query_majority_on("generation", request.clone(), terms).await?;
         let Some(mut job) = job else { return Ok(None) };
         if job.progress.is_none() && job.ahead.is_empty() {
@@ -167,6 +167,20 @@ impl Client {
     /// # Errors
     /// The [general errors](Client#the-error-table) of a read; `invalid_argument` below state version 5.
     pub async fn confirm_rotation(&self, key: &VerifiedKey, version: KeyVersion) -> Result<Enforcement, Error> {
+        let error = match self.barrier_of_activation(key, version).await {
+            Err(error) => error,
+            done => return done,
+        };
+        // Nodes report on the newest epoch, and a healing or a refresh may have followed the one that `key` has.
+        let later = self.show_key(&key.view.name).await?;
+        let epoch = |key: &VerifiedKey| key.any_certified(version).map(|certified| certified.core.epoch);
+        if later.view.id != key.view.id || epoch(&later) <= epoch(key) {
+            return Err(error);
+        }
+        self.barrier_of_activation(&later, version).await
+    }
+
+    async fn barrier_of_activation(&self, key: &VerifiedKey, version: KeyVersion) -> Result<Enforcement, Error> {
         key.demand(version)?;
         let started = Instant::now();
         let check = |reply: v1::QueryReply| {
@@ -262,9 +276,11 @@ impl Client {
             return Ok(None);
         };
         let is_planned = |node: &NodeId| plan.roster.contains(node) || plan.spares.contains(node);
+        let holders = [job.generators.as_slice(), &job.awaited].concat();
+        let has_holders = holders.len() == plan.roster.len() && holders.iter().all(is_planned);
         let difference = if job.size != size {
             format!("with {} bits", job.size)
-        } else if job.threshold != plan.threshold || !version.roster.iter().all(is_planned) {
+        } else if job.threshold != plan.threshold || !has_holders {
             "with another threshold or roster".to_owned()
         } else if version.expires_ms.is_some() != expires_ms.is_some() {
             "with another expiry".to_owned()
@@ -391,8 +407,7 @@ pub(super) fn check_has_size(suite: KeySuite) -> Result<(), Error> {
 }
 
 fn check_shape(plan: &RosterPlan) -> Result<(), Error> {
-    let hint =
-        "2t-1 nodes generate an RSA key of threshold t, up to 4; for a class with a higher quorum, use 3 holders";
+    let hint = "2t-1 nodes generate an RSA key of threshold t, so the most that a quorum can demand is 2 of 3 holders";
     RsaSize::check_shape(plan.threshold, plan.roster.len()).map_err(|refusal| Error::from(refusal).with_hint(hint))
 }
 

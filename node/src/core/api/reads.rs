@@ -175,7 +175,15 @@ impl<P: Platform> Reads<P> {
                 views.retain(|view| is_known_at(known_version, &view.request));
                 encode(&views)
             }
-            Action::ShowCeremony { name } => encode(&ceremonies::show(&tables, name).or_stop(&self.cx)??),
+            Action::ShowCeremony { name } => {
+                let shown @ (record, _) = &ceremonies::show(&tables, name).or_stop(&self.cx)??;
+                // Clients of earlier releases cannot decode the request that creates an RSA key.
+                if !is_known_at(known_version.max(4), &record.plan.request) {
+                    let message = format!("the ceremony of key `{name}` needs a client of a newer release");
+                    return Err(Refusal::new(ErrorCode::Unsupported, message));
+                }
+                encode(shown)
+            }
             _ => return Err(wrong_call()),
         };
         Ok((self.applied(), answer))

@@ -249,11 +249,12 @@ impl<P: Platform> Attempts<P> {
                         .await;
                 }
                 workload @ (Workload::Worker | Workload::Background) => {
+                    let signs_of_life = attempt.signs_of_life();
                     let now_ms = now_ms();
                     let mut rng = self.cx.env.rng();
                     let handle = move |host: &DealingHost<P>| (attempt.handle(input, host, now_ms, &mut rng), attempt);
                     (step, attempt) = match workload {
-                        Workload::Background => self.host.in_background(handle).await?,
+                        Workload::Background => self.host.in_background(handle, &signs_of_life).await?,
                         _ => self.host.on_worker(handle).await?,
                     };
                 }

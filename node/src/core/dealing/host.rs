@@ -1,6 +1,7 @@
 //! The host of [`symbolon_protocol::dealing`]: gives it this node's stores, and performs its effects.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -28,6 +29,8 @@ use crate::store::{PrivateTables, commit};
 
 /// How long a committed vote is not proposed again, in milliseconds.
 const VOTE_MS: u64 = 10_000;
+/// The pause between two signs of life during a long computation.
+const SIGN_OF_LIFE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The node's implementation of [`Host`], which attempts and the reconciler share.
 pub(super) struct DealingHost<P: Platform> {
@@ -104,12 +107,24 @@ impl<P: Platform> DealingHost<P> {
     }
 
     /// Runs a step of the search for an RSA key, which yields to all other work and still advances on a busy host.
+    /// Meanwhile it sends `signs_of_life`, so that the peers do not take this node for dead.
     pub(super) async fn in_background<R: Send + 'static>(
         self: &Arc<Self>,
         compute: impl FnOnce(&Self) -> R + Send + 'static,
+        signs_of_life: &[Effect],
     ) -> Result<R, Refusal> {
         let this = Arc::clone(self);
-        self.cx.compute(Priority::Background, move || compute(&this)).await
+        let mut computed = pin!(self.cx.compute(Priority::Background, move || compute(&this)));
+        loop {
+            if let Ok(result) = P::timeout(SIGN_OF_LIFE_INTERVAL, &mut computed).await {
+                return result;
+            }
+            for effect in signs_of_life {
+                if let Effect::Send { to, call } = effect {
+                    self.peers.send(*to, call.expose().to_vec());
+                }
+            }
+        }
     }
 
     /// Makes a step durable and performs its effects.

@@ -16,6 +16,7 @@ use symbolon_protocol::state::custody;
 use symbolon_protocol::state::log_key::LOG_KEY;
 use symbolon_protocol::state::records::{self, ClusterRecord, KeyRecord, VersionRecord};
 use symbolon_protocol::state::view::{Coming, Due};
+use symbolon_protocol::suite::{KeySuite, RsaSize};
 use symbolon_protocol::table::{StoreFault, Tables as _, read};
 use symbolon_protocol::wire::{Reader, Wire as _};
 
@@ -71,7 +72,7 @@ pub(crate) struct KeySummary {
     pub(crate) expires_ms: Option<u64>,
     /// Whether the key has a refresh interval.
     pub(crate) refreshes: bool,
-    /// Whether its current version is active and has a rotation interval, but no rotation is scheduled.
+    /// Whether its current version is active and has a rotation interval, but no rotation is scheduled or possible.
     pub(crate) has_stopped_rotating: bool,
     /// Whether it protects data, and its current version has been superseded by one that is lost or revoked.
     pub(crate) needs_rotation: bool,
@@ -356,8 +357,11 @@ impl<P: Platform> KeyInventory<P> {
         let is_live = key.current.is_some() && matches!(record.state, KeyState::Active | KeyState::Suspended);
         let expires_ms = record.expires_ms.filter(|_| is_live);
         let refreshes = key.policy.refresh_every_ms.is_some();
-        let has_stopped_rotating =
-            state == KeyState::Active && key.policy.rotate_every_ms.is_some() && record.rotate_ms.is_none();
+        let nodes = record.roster.len() + record.awaited().count();
+        let can_generate = key.id.suite() != KeySuite::Rsa || RsaSize::check_shape(record.threshold, nodes).is_ok();
+        let has_stopped_rotating = state == KeyState::Active
+            && key.policy.rotate_every_ms.is_some()
+            && (record.rotate_ms.is_none() || !can_generate);
         let facts = KeyFacts::of_version(&self.cx.tables(), key, &record)?;
         Ok(Some(KeySummary {
             id,

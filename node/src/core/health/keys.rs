@@ -76,7 +76,9 @@ impl KeyHealth {
     pub(super) fn problems(&self, now_ms: u64) -> Vec<Problem> {
         let with =
             |wanted: fn(i64) -> bool| self.margins.iter().filter(move |m| wanted(m.margin)).map(|m| m.key.clone());
-        let stopped = format!("automatic rotation has stopped at {SCHEDULED_VERSIONS} versions");
+        let stopped = format!(
+            "automatic rotation has stopped at {SCHEDULED_VERSIONS} versions, or because its holders cannot generate RSA"
+        );
         let shared = [
             Problem::new(Condition::KeysBelowThreshold, "too few holders can serve: the key cannot be used")
                 .failing_if(true)

@@ -147,6 +147,13 @@ impl Attempt {
         (self.ceremony.key.suite() == KeySuite::Rsa).then_some(quota)
     }
 
+    /// What the host sends now and then while it handles a [`Workload::Background`], which a busy host may drag out.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn signs_of_life(&self) -> Vec<Effect> {
+        if let State::GeneratingRsa(run) = &self.state { run.signs_of_life() } else { Vec::new() }
+    }
+
     /// How far an RSA generation has come at `now_ms`, on the clock of [`Attempt::handle`].
     #[doc(hidden)]
     #[must_use]
@@ -204,7 +211,7 @@ impl Attempt {
             (Input::Staged(share), State::GeneratingRsa(run)) => run.on_staged(&share, host, rng),
             (Input::Tick, State::GeneratingRsa(run)) => {
                 self.started_ms.get_or_insert(now_ms);
-                let step = run.poll(&record, host);
+                let step = run.poll(&record, host, rng);
                 self.poll_ms = if run.can_advance() { now_ms } else { now_ms.saturating_add(POLL_MS) };
                 step
             }

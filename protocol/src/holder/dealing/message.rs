@@ -20,8 +20,8 @@ pub(super) const GENERATE_CALL: u8 = 7;
 pub(super) const SUBSHARE_CALL: u8 = 20;
 /// Tag of [`crate::peer::PeerCall::RsaGeneration`].
 pub(crate) const RSA_CALL: u8 = 58;
-/// The largest first message of an RSA generation: the commitments of one party among seven.
-const FIRST_RSA_MESSAGE_BYTES: usize = 26 * 32;
+/// The largest first message of an RSA generation: a one-time key, and the commitments of one party among seven.
+const FIRST_RSA_MESSAGE_BYTES: usize = 4 + 1_216 + 26 * 32;
 /// Early messages kept for each peer and protocol.
 pub(super) const EARLY_PER_PEER: usize = 64;
 

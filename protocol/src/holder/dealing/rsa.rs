@@ -1,6 +1,7 @@
 //! Drives one node through an attempt to generate an RSA key: collects each round's messages, repeats its own, and
 //! reports who is silent (`docs/spec/rsa-generation.md`).
 
+mod sealing;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 mod tests;
@@ -11,6 +12,7 @@ use std::mem;
 use rand_core::CryptoRngCore;
 use zeroize::Zeroizing;
 
+use self::sealing::Sealing;
 use super::message::{RSA_CALL, send};
 use super::{Effect, Event, Host, ShareId};
 use crate::base::id::{Digest, NodeId};
@@ -21,7 +23,7 @@ use crate::model::suite::RsaSize;
 use crate::sharing::generate::message::SecretBytes;
 use crate::sharing::generate::{Ceremony, FaultKind, FaultReport, Participation, ShareSecret, Vote, sign_ready};
 use crate::sharing::rsa;
-use crate::sharing::rsa_generation::party::{Next, Outgoing, Party};
+use crate::sharing::rsa_generation::party::{Next, Outgoing, Party, Round};
 use crate::sharing::rsa_generation::{Fault, Terms};
 use crate::state::keys::rsa_jobs::RsaProgress;
 use crate::state::records::OperationRecord;
@@ -68,6 +70,8 @@ pub(super) struct RsaRun {
     parties: Vec<NodeId>,
     me: NodeId,
     state: State,
+    /// The one-time keys, until the seeds are agreed.
+    sealing: Option<Sealing>,
     round: u32,
     /// This node's messages of the last two rounds. No peer can be further behind.
     sent: BTreeMap<u32, Outgoing>,
@@ -91,6 +95,7 @@ impl RsaRun {
             parties,
             me,
             state: State::Advancing,
+            sealing: None,
             round: 0,
             sent: BTreeMap::new(),
             received: BTreeMap::new(),
@@ -114,7 +119,9 @@ impl RsaRun {
         let terms = Terms::new(&run.ceremony.digest(), size.bits(), threshold, index)
             .filter(|_| run.parties.len() == RsaSize::generators(threshold))?;
         let (party, outgoing) = Party::start(terms, rng);
+        let (sealing, outgoing) = Sealing::begin(run.ceremony.digest(), index.try_into().ok()?, &outgoing, rng);
         run.state = State::Computing(party);
+        run.sealing = Some(sealing);
         run.sent.insert(0, outgoing);
         let step = run.record(Participation::Begun).effects(run.messages_from(0));
         Some((run, step))
@@ -171,9 +178,14 @@ impl RsaRun {
     }
 
     /// Computes the next round if it can. Otherwise it waits, repeats or reports.
-    pub(super) fn poll(&mut self, record: &OperationRecord, host: &impl Host) -> Step<Effect> {
+    pub(super) fn poll(
+        &mut self,
+        record: &OperationRecord,
+        host: &impl Host,
+        rng: &mut impl CryptoRngCore,
+    ) -> Step<Effect> {
         if self.can_advance() {
-            return self.advance(host);
+            return self.advance(host, rng);
         }
         self.polls = self.polls.saturating_add(1);
         self.silence.values_mut().for_each(|polls| *polls = polls.saturating_add(1));
@@ -205,13 +217,13 @@ impl RsaRun {
         awaited.into_iter().filter(|peer| self.polls >= STALLED_POLLS || is_silent(peer)).collect()
     }
 
-    fn advance(&mut self, host: &impl Host) -> Step<Effect> {
+    fn advance(&mut self, host: &impl Host, rng: &mut impl CryptoRngCore) -> Step<Effect> {
         let State::Computing(party) = mem::replace(&mut self.state, State::Advancing) else { return Step::default() };
         let messages = self.parties.iter().enumerate().filter_map(|(index, node)| match *node == self.me {
             true => Some(self.sent.get(&self.round)?.to(index)),
             false => Some(self.received.get(&(self.round, *node))?.expose()),
         });
-        let next = party.advance(&Vec::from_iter(messages));
+        let next = finish_round(party, &mut self.sealing, &Vec::from_iter(messages), rng);
         self.received.retain(|(round, _), _| *round > self.round);
         self.sent.retain(|round, _| *round == self.round);
         self.round += 1;
@@ -273,10 +285,18 @@ impl RsaRun {
     fn end(&mut self, report: FaultReport, host: &impl Host) -> Step<Effect> {
         let vote = Vote::fault(&self.ceremony, self.me, report, host.identity());
         self.state = State::Ended(Box::new(vote.clone()));
+        self.sealing = None;
         self.sent.clear();
         self.received.clear();
         self.polls = 0;
         Step::default().effect(Effect::Vote(vote))
+    }
+
+    /// The effects that show every peer that this node is alive. They belong to no round.
+    pub(super) fn signs_of_life(&self) -> Vec<Effect> {
+        let attempt = self.ceremony.digest();
+        let empty = || RsaMessage { attempt, round: u32::MAX, payload: SecretBytes::new(Zeroizing::default()) };
+        self.silence.keys().map(|peer| send(*peer, RSA_CALL, &empty())).collect()
     }
 
     /// The effects that send the stored messages of `first_round` and later to every peer.
@@ -300,4 +320,27 @@ impl RsaRun {
         let Ceremony { key, version, epoch, .. } = self.ceremony;
         Effect::Report(ShareId { key, version, epoch }, event)
     }
+}
+
+/// Advances a party. While the seeds are being agreed, its messages carry the one-time keys, and are then sealed.
+fn finish_round(
+    party: Box<Party>,
+    sealing: &mut Option<Sealing>,
+    messages: &[&[u8]],
+    rng: &mut impl CryptoRngCore,
+) -> Result<Next, Fault> {
+    let Some(mut keys) = sealing.take() else { return party.advance(messages) };
+    let next = match party.round() {
+        Round::Commit => party.advance(&keys.take_keys(messages)?)?,
+        Round::Reveal => {
+            let opened = keys.open(messages)?;
+            return party.advance(&Vec::from_iter(opened.iter().map(|message| message.as_slice())));
+        }
+        _ => match party.advance(messages)? {
+            Next::Round(party, secret @ Outgoing::Private(_)) => Next::Round(party, keys.seal(&secret, rng)?),
+            next => next,
+        },
+    };
+    *sealing = Some(keys);
+    Ok(next)
 }

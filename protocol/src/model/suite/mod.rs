@@ -107,7 +107,8 @@ impl KeySuite {
     pub const ALL: [Self; 5] =
         [Self::Ed25519, Self::EcdsaP256, Self::EcdsaSecp256k1, Self::Bip340, Self::Ed25519MlDsa65];
 
-    /// Whether a cluster at the newest state version can generate keys of this suite. That is true of every suite.
+    /// Whether a cluster at the newest state version can generate keys of this suite. That is true of every suite,
+    /// so only programs written for earlier releases need to ask.
     #[must_use]
     pub fn is_generated(self) -> bool {
         Self::KNOWN.contains(&self)

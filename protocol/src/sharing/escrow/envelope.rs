@@ -37,16 +37,26 @@ impl SealingKey {
         secret: &ShareSecret,
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Option<Envelope> {
+        self.seal_bytes(binding, &secret.to_bytes(), rng).map(|sealed| Envelope(Bytes(sealed)))
+    }
+
+    /// As [`SealingKey::seal`], for any secret.
+    pub(crate) fn seal_bytes(
+        &self,
+        binding: &Digest,
+        secret: &[u8],
+        rng: &mut (impl RngCore + CryptoRng),
+    ) -> Option<Vec<u8>> {
         let (encapsulated, ciphertext) = hpke::single_shot_seal_with_rng::<ChaCha20Poly1305, HkdfSha256, XWing>(
             &OpModeS::Base,
             &self.0,
             INFO,
-            &secret.to_bytes(),
+            secret,
             binding.as_bytes(),
             &mut Rng(rng),
         )
         .ok()?;
-        Some(Envelope(Bytes([encapsulated.to_bytes().as_slice(), &ciphertext].concat())))
+        Some([encapsulated.to_bytes().as_slice(), &ciphertext].concat())
     }
 }
 
@@ -75,6 +85,11 @@ impl OpeningKey {
     }
 
     pub(crate) fn open(&self, binding: &Digest, Envelope(Bytes(bytes)): &Envelope) -> Option<ShareSecret> {
+        ShareSecret::from_bytes(&self.open_bytes(binding, bytes)?)
+    }
+
+    /// Decrypts what [`SealingKey::seal_bytes`] returned.
+    pub(crate) fn open_bytes(&self, binding: &Digest, bytes: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
         type Encapsulated = <XWing as Kem>::EncappedKey;
         let (encapsulated, ciphertext) = bytes.split_at_checked(Encapsulated::size())?;
         let opened = hpke::single_shot_open::<ChaCha20Poly1305, HkdfSha256, XWing>(
@@ -85,6 +100,6 @@ impl OpeningKey {
             ciphertext,
             binding.as_bytes(),
         );
-        ShareSecret::from_bytes(&Zeroizing::new(opened.ok()?))
+        opened.ok().map(Zeroizing::new)
     }
 }

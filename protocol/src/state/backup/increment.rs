@@ -179,20 +179,26 @@ impl Format {
     }
 }
 
-/// Whether a key that is included in backups, or soon will be, has an RSA version that the cluster generated.
+/// Whether a key that is included in backups, or soon will be, has or is due to get a generated RSA version.
 fn includes_generated_rsa(tables: &impl Tables) -> Result<bool, StoreFault> {
     let is_generated = |version: &VersionRecord| {
         version.state != KeyState::Destroyed && version.core().is_some_and(CertificateCore::needs_third_format)
     };
     for (id, inclusion) in by_key::<Inclusion>(tables, schema::INCLUSIONS)? {
-        if id.suite() == KeySuite::Rsa
-            && inclusion.from_ms.is_some()
-            && records::versions(tables, &id)?.iter().any(is_generated)
-        {
+        if id.suite() != KeySuite::Rsa || inclusion.from_ms.is_none() {
+            continue;
+        }
+        let key: Option<KeyRecord> = read(tables, &schema::key_record(&id))?;
+        if key.as_ref().is_some_and(is_rotating_rsa) || records::versions(tables, &id)?.iter().any(is_generated) {
             return Ok(true);
         }
     }
     Ok(false)
+}
+
+/// Whether a key is RSA and rotates by itself. Releases that cannot generate RSA refuse a snapshot with such a key.
+fn is_rotating_rsa(key: &KeyRecord) -> bool {
+    key.id.suite() == KeySuite::Rsa && key.policy.rotate_every_ms.is_some()
 }
 
 impl CertificateCore {
@@ -339,6 +345,7 @@ impl Increment {
         let mut settings = self.rules.iter().flat_map(|rules| &rules.settings);
         let mut records = self.additions.iter().flat_map(|additions| additions.delegations.keys());
         !self.clients.is_empty()
+            || self.keys.values().any(|key| is_rotating_rsa(&key.saved.record))
             || settings.any(|setting| setting.state_version() > 4)
             || records.any(|(_, id)| !id.is_of_version_4())
     }

@@ -125,7 +125,7 @@ pub(crate) fn create(tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result
 }
 
 /// Refuses to generate a version of an RSA key under a state version that only imports those.
-pub(crate) fn check_generated(rules: &Rules, key: &KeyRecord) -> Result<(), Stop> {
+pub(crate) fn check_can_generate(rules: &Rules, key: &KeyRecord) -> Result<(), Stop> {
     if key.id.suite() != KeySuite::Rsa || rules.generates_rsa {
         return Ok(());
     }
@@ -148,6 +148,22 @@ pub(crate) fn check_rotation_interval(cluster: &ClusterRecord, key: &KeyRecord) 
     Err(RequiredVersion(5).mark(Refusal::new(ErrorCode::InvalidArgument, message)).into())
 }
 
+/// Refuses to plan a rotation of an RSA key whose roster and threshold could not generate the next version.
+pub(crate) fn check_can_rotate_later(tables: &impl Tables, key: &KeyRecord) -> Result<(), Stop> {
+    check_can_generate(Rules::in_force(tables)?, key)?;
+    let Some(version) = current(tables, key)?.filter(|_| key.id.suite() == KeySuite::Rsa) else { return Ok(()) };
+    let nodes = version.roster.len() + version.awaited().count();
+    if RsaSize::check_shape(version.threshold, nodes).is_ok() {
+        return Ok(());
+    }
+    let message = format!(
+        "key `{}` is shared {} of {nodes}, which cannot generate a version: reshare it to 2t-1 or more nodes, with a \
+         threshold t of at most 4",
+        key.name, version.threshold
+    );
+    refuse(ErrorCode::InvalidArgument, message)
+}
+
 /// Begins the generation of a new version; the current one signs until the new one is active.
 pub(crate) fn rotate(
     tables: &mut Transaction<'_>,
@@ -156,7 +172,7 @@ pub(crate) fn rotate(
     expires_ms: Option<u64>,
 ) -> Result<Change, Stop> {
     let key = key_of(tables, cx.body().key)?;
-    check_generated(Rules::of(cx.cluster.state_version)?, &key)?;
+    check_can_generate(Rules::of(cx.cluster.state_version)?, &key)?;
     let size = if let Command::Key(KeyCommand::RotateRsa { size, .. }) = cx.body().action { Some(size) } else { None };
     let source = match (key.id.suite(), size) {
         (KeySuite::Rsa, _) => Source::Rsa(size, Account::of(tables, cx.client)?),
@@ -223,7 +239,7 @@ pub(crate) fn renew(
     plan: &RosterPlan,
     expires_ms: Option<u64>,
 ) -> Result<Change, Stop> {
-    check_generated(Rules::of(cluster.state_version)?, &key)?;
+    check_can_generate(Rules::of(cluster.state_version)?, &key)?;
     let source = if key.id.suite() == KeySuite::Rsa {
         Source::Rsa(None, Account::Schedule(tenants::owning(tables, key.name.as_str())?))
     } else {

@@ -271,6 +271,9 @@ pub(crate) fn set_policy(
     let before = std::mem::replace(&mut key.policy, policy);
     key.policy.check_for(key.id.kind())?;
     generation::check_rotation_interval(cluster, &key)?;
+    if key.policy.rotate_every_ms.is_some() && key.policy.rotate_every_ms != before.rotate_every_ms {
+        generation::check_can_rotate_later(tables, &key)?;
+    }
     classes::check_key(tables, &key)?;
     if key.policy.max_age_ms != before.max_age_ms {
         limit_age(tables, cluster, &key)?;

@@ -6,6 +6,8 @@
 #[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 mod tests;
 
+use std::fmt;
+
 use super::degraded::Placement;
 use crate::base::error::ErrorCode;
 use crate::base::id::{KeyId, KeyVersion, Name, NodeId, OperationId, Threshold};
@@ -18,7 +20,7 @@ use crate::model::suite::RsaSize;
 use crate::model::tenant::Tenant;
 use crate::sharing::generate::Ceremony;
 use crate::state::access::principals::{self, Rights};
-use crate::state::records::{ClientRecord, OperationRecord};
+use crate::state::records::{ClientRecord, OperationRecord, VersionRecord};
 use crate::state::{Stop, operation_id, refuse};
 
 /// Whose share of the queue a job uses. A client gets no more by opening sessions, nor a tenant by adding clients.
@@ -31,6 +33,17 @@ pub(crate) enum Account {
     LoginRole(Name),
 }
 crate::wire_enum!(Account { 1 => Schedule(tenant), 2 => Tenant(tenant), 3 => Client(name), 4 => LoginRole(name) });
+
+impl fmt::Display for Account {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Schedule(_) => f.write_str("the schedule"),
+            Self::Tenant(tenant) => write!(f, "tenant `{tenant}`"),
+            Self::Client(name) => write!(f, "client `{name}`"),
+            Self::LoginRole(name) => write!(f, "login role `{name}`"),
+        }
+    }
+}
 
 impl Account {
     pub(crate) fn of(tables: &impl Tables, requester: &ClientRecord) -> Result<Self, StoreFault> {
@@ -80,7 +93,7 @@ impl Job {
                 );
             }
             let message = format!(
-                "{} RSA keys of this client are being generated or waiting: try again later, or cancel one",
+                "{account} has {} RSA keys that are being generated or waiting: try again later, or cancel one",
                 limits::RSA_JOBS_OF_ACCOUNT
             );
             return refuse(ErrorCode::TooLarge, message);
@@ -132,10 +145,10 @@ pub(crate) fn queue(tables: &impl Tables) -> Result<Vec<Job>, StoreFault> {
     let jobs = rows(tables, schema::RSA_JOBS).map(|row| Ok(decode(&row?.1)?));
     let mut jobs = jobs.collect::<Result<Vec<Job>, StoreFault>>()?;
     jobs.sort_by_key(|job| (job.place, job.arrival));
-    let accounts = jobs.chunk_by(|one, other| one.place == other.place);
-    let mut turns = Vec::from_iter(accounts.flat_map(|own| own.iter().enumerate()));
-    turns.sort_by_key(|(turn, job)| (*turn, job.place));
-    Ok(turns.into_iter().map(|(_, job)| job.clone()).collect())
+    let by_account = jobs.chunk_by(|one, other| one.place == other.place);
+    let mut ranked = Vec::from_iter(by_account.flat_map(|own| own.iter().enumerate()));
+    ranked.sort_by_key(|(rank_in_account, job)| (*rank_in_account, job.place));
+    Ok(ranked.into_iter().map(|(_, job)| job.clone()).collect())
 }
 
 /// Keeps the first 2t-1 nodes of the roster as generators. The others get their shares by healing.
@@ -183,6 +196,8 @@ pub struct RsaGeneration {
     pub threshold: Threshold,
     /// The nodes that generate it.
     pub generators: Vec<NodeId>,
+    /// The other nodes of its roster, which get their shares afterwards.
+    pub awaited: Vec<NodeId>,
     /// The sizes of the keys that are generated before it, the running one first. Empty once it runs itself.
     pub ahead: Vec<RsaSize>,
     /// The number of the attempt, from 1.
@@ -190,7 +205,7 @@ pub struct RsaGeneration {
     /// How far the attempt has come. Only a generator knows that.
     pub progress: Option<RsaProgress>,
 }
-crate::wire_struct!(RsaGeneration { size, threshold, generators, ahead, attempt, progress });
+crate::wire_struct!(RsaGeneration { size, threshold, generators, awaited, ahead, attempt, progress });
 
 /// The generation of a version as the log shows it, without its progress.
 ///
@@ -200,11 +215,13 @@ pub fn generation(tables: &impl Tables, key: &KeyId, version: KeyVersion) -> Res
     let operation = operation_id(key, version);
     let record: Option<OperationRecord> = read(tables, &schema::operation(&operation))?;
     let Some((job, record)) = job(tables, &operation)?.zip(record) else { return Ok(None) };
+    let pending: Option<VersionRecord> = read(tables, &schema::version(key, version))?;
     let ahead = queue(tables)?.into_iter().take_while(|other| *other != job).map(|other| other.size).collect();
     Ok(Some(RsaGeneration {
         size: job.size,
         threshold: record.ceremony.threshold,
         generators: record.ceremony.roster,
+        awaited: pending.iter().flat_map(VersionRecord::awaited).collect(),
         ahead,
         attempt: record.attempt,
         progress: None,

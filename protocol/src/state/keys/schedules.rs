@@ -116,7 +116,7 @@ pub(crate) fn schedule(
         deletion::check_unlocked(tables, &key, body.version)?;
     }
     if matches!(planned, Planned::Rotate) {
-        keys::generation::check_generated(Rules::in_force(tables)?, &key)?;
+        keys::generation::check_can_rotate_later(tables, &key)?;
     }
     if matches!(planned, Planned::Suspend) && key.id.purpose().protects_data() {
         controls::check_whole(&key, body.version)?;

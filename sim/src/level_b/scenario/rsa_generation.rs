@@ -19,14 +19,13 @@ use super::keys::{epoch_on, until_healed, version_on};
 use super::world::World;
 use crate::level_b::client::plan;
 use crate::level_b::cluster::{Shape, name};
+use crate::level_b::environment::recent_draws;
 use crate::level_b::network::Deceit;
 use crate::level_b::types::lock;
 use crate::level_b::wiretap::Secrets;
 use crate::rsa_seeds;
 
 const SIZE: RsaSize = RsaSize::Bits2048;
-/// The round in which the contributions to seeds are revealed.
-const REVEAL: u32 = 2;
 /// The rounds in which power may fail: those of the first two batches, and so before any key can be done.
 const CRASH_ROUNDS: (u64, u64) = (4, 20);
 
@@ -49,8 +48,13 @@ impl Deceit for Observer {
         }
         let observed = attempts.iter_mut().find(|known| known.attempt == message.attempt)?;
         observed.round = observed.round.max(message.round);
-        if message.round == REVEAL {
-            observed.reveals.insert((self.0, to), message.payload.expose().to_vec());
+        if message.round == 0 {
+            // Reveals are sealed, so they are taken from what the sender has just drawn. Node 1 is party 0.
+            let session = rsa_seeds::session(&message.attempt, SIZE.bits());
+            let [from, receiver] = [self.0, to].map(|node| (node.get() - 1) as u8);
+            let reveal =
+                || rsa_seeds::reveal_among(&session, 2, from, receiver, message.payload.expose(), &recent_draws());
+            observed.reveals.entry((self.0, to)).or_insert_with(reveal);
         }
         Some(call)
     }
@@ -77,10 +81,12 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
         }
     }
     let wiretap = &world.cluster.trace.wiretap;
-    let found = wiretap.search(&secrets(&lock(&attempts), &members)?, None)?;
-    if found.as_deref() != Some("a contribution in a message") {
-        return Err(format!("the contributions should be in messages only, but the search found {found:?}"));
+    if let Some(found) = wiretap.search(&secrets(&lock(&attempts), &members)?, None)? {
+        return Err(format!("the search found {found}"));
     }
+    let mut control = Secrets::default();
+    lock(&attempts).iter().for_each(|observed| control.add("an attempt's digest", observed.attempt.as_bytes()));
+    wiretap.search(&control, None)?.ok_or("the search does not even find what every message has")?;
 
     let is_done = || epoch_on(&world.cluster, on, &key).is_ok_and(|epoch| epoch.is_some());
     while !is_done() {

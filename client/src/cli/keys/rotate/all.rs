@@ -4,8 +4,7 @@
 
 use futures::stream::{self, StreamExt as _};
 use symbolon_client::{
-    Client, Error, KeyClass, KeyPurpose, KeySuite, Name, PlanOptions, RotateOptions, STATE_VERSION_5, VerifiedKey,
-    now_ms,
+    Client, Error, KeyClass, KeyOrigin, KeyPurpose, KeySuite, Name, PlanOptions, RotateOptions, VerifiedKey, now_ms,
 };
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::fresh::Enforced;
@@ -86,9 +85,7 @@ impl Step {
             Self::Done(version) => ("done", Some(version.get()), None),
             Self::Waiting(proposal) => ("waiting", None, Some(format!("for approvals of {proposal}"))),
             Self::Skipped(state) => ("skipped", None, Some(state.to_string())),
-            Self::NeedsImport => {
-                ("skipped", None, Some("below state version 5, an RSA key rotates with --import".to_owned()))
-            }
+            Self::NeedsImport => ("skipped", None, Some("an imported RSA key is rotated only by name".to_owned())),
             Self::Unknown(reason) => ("pending", None, Some(reason.clone())),
             Self::Failed(reason) => ("failed", None, Some(reason.clone())),
         }
@@ -113,7 +110,8 @@ impl Settings {
         if !self.options.post_quantum {
             let step = step(&key.view, self.before_ms);
             let is_due_rsa = key.suite() == KeySuite::Rsa && step == Some(Step::Pending);
-            let needs_import = is_due_rsa && client.state_version().await? < STATE_VERSION_5;
+            // Certificates elsewhere name an imported key, and its earlier users cannot read a generated version.
+            let needs_import = is_due_rsa && key.any_current().is_none_or(|it| it.core.origin() == KeyOrigin::Imported);
             return Ok(if needs_import { Some(Step::NeedsImport) } else { step });
         }
         let resistant = post_quantum::resistant_versions(client, key).await?;

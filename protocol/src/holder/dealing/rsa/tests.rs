@@ -13,6 +13,7 @@ use crate::base::table::{Overlay, Tables};
 use crate::base::wire::decode;
 use crate::crypto::group::Ed25519;
 use crate::crypto::group::testing::{generation, identity, key_of, nodes, release};
+use crate::crypto::hash::hash32;
 use crate::format::schema::replicated;
 use crate::holder::dealing::{Attempt, Input, Message};
 use crate::model::suite::KeySuite;
@@ -24,6 +25,10 @@ const REVEAL: u32 = 2;
 const FIRST_BATCH: u32 = 3;
 /// The round after the echo of the first filter.
 const SECOND_BATCH: u32 = 12;
+
+fn entropy(me: u16) -> ChaCha20Rng {
+    ChaCha20Rng::seed_from_u64(me.into())
+}
 
 struct Node {
     me: NodeId,
@@ -63,7 +68,6 @@ struct Address {
 struct Run {
     ceremony: Ceremony,
     nodes: BTreeMap<u16, (Node, Attempt)>,
-    rng: ChaCha20Rng,
     now_ms: u64,
     sent: BTreeMap<Address, Vec<u8>>,
     in_flight: Vec<Address>,
@@ -98,7 +102,6 @@ impl Run {
         Self {
             nodes: ceremony.roster.iter().copied().map(join).collect(),
             ceremony,
-            rng: ChaCha20Rng::seed_from_u64(1),
             now_ms: 0,
             sent: BTreeMap::new(),
             in_flight: Vec::new(),
@@ -108,7 +111,7 @@ impl Run {
 
     fn handle(&mut self, me: u16, input: Input) {
         let (host, attempt) = self.nodes.get_mut(&me).unwrap();
-        let (writes, effects) = release(attempt.handle(input, host, self.now_ms, &mut self.rng).unwrap());
+        let (writes, effects) = release(attempt.handle(input, host, self.now_ms, &mut entropy(me)).unwrap());
         host.private.extend(writes.into_iter().map(|write| (write.key, write.value.unwrap())));
         assert_eq!(host.private, [(self.ceremony.record_key(), encode(&Participation::Begun))].into());
         for effect in effects {
@@ -206,7 +209,11 @@ fn the_next_attempt_repeats_no_candidate_even_with_the_same_entropy() {
     let first = Run::new().in_round(SECOND_BATCH);
     let next = Ceremony { epoch: first.ceremony.epoch.next().unwrap(), ..first.ceremony.clone() };
     let second = Run::of(next).in_round(FIRST_BATCH);
-    assert_eq!(first.messages(REVEAL..=REVEAL), second.messages(REVEAL..=REVEAL));
+    assert_eq!(
+        first.messages(..1)[0][..1_220],
+        second.messages(..1)[0][..1_220],
+        "the one-time keys show the same entropy"
+    );
     let batches = [first.messages(FIRST_BATCH..), first.messages(SECOND_BATCH..), second.messages(FIRST_BATCH..)];
     let parts = BTreeSet::from_iter(batches.iter().flat_map(|messages| messages[0].chunks(256)));
     assert_eq!(parts.len(), 3 * 1_024);
@@ -252,11 +259,12 @@ fn a_node_that_stood_still_blames_nobody_for_that_time() {
 #[test]
 fn the_first_message_of_a_round_counts_and_a_bad_one_names_its_sender() {
     let address = Address { round: REVEAL, from: 3, to: 1 };
-    for (payload, kind) in [(Vec::new(), FaultKind::BadMessage), (vec![0; 64], FaultKind::BadShare)] {
+    let for_another = Run::new().in_round(REVEAL).sent[&Address { to: 2, ..address }].clone();
+    for payload in [Vec::new(), vec![0; 64], for_another] {
         let mut run = Run::new().in_round(REVEAL);
         run.deliver(address, payload);
         run.polls(REPEAT_POLLS, |_| true);
-        assert_eq!(run.reports, [(1, (kind, nodes(&[3])))].into());
+        assert_eq!(run.reports, [(1, (FaultKind::BadMessage, nodes(&[3])))].into());
     }
 }
 
@@ -269,4 +277,31 @@ fn messages_of_strangers_and_of_distant_rounds_are_dropped() {
     run.polls(FIRST_REPEAT_POLLS + FIRST_BATCH, |_| true);
     assert_eq!(run.reports, [].into());
     assert_eq!(run.messages(FIRST_BATCH..).len(), 6);
+}
+
+#[test]
+fn no_message_has_a_contribution_in_the_clear() {
+    let run = Run::new().in_round(FIRST_BATCH);
+    // Node 1 draws its four contributions first. The commitment to the first, of group 1, shows that.
+    let mut drawn = [[0; 32]; 4];
+    entropy(1).fill_bytes(drawn.as_flattened_mut());
+    let is_sent = |bytes: &[u8; 32]| run.messages(..=REVEAL).iter().any(|sent| sent.windows(32).any(|at| at == bytes));
+    let session = hash32("symbolon/rsa-generation/session/v1", &[run.ceremony.digest().as_bytes(), &[0, 0, 8, 0]]);
+    assert!(is_sent(&hash32("symbolon/replicated/commitment/v1", &[&*session, &[0, 1], &[0], &drawn[0]])));
+    assert!(!drawn.iter().any(is_sent));
+}
+
+#[test]
+fn a_node_that_computes_for_long_is_not_named_while_it_shows_signs_of_life() {
+    let mut run = Run::new().in_round(REVEAL);
+    let arrives = |address: &Address| address.from != 3;
+    for _ in 0..4 {
+        run.polls(SILENT_POLLS / 2, arrives);
+        for effect in run.nodes[&3].1.signs_of_life() {
+            let Effect::Send { to, call } = effect else { unreachable!() };
+            let Ok(PeerCall::RsaGeneration(message)) = decode(call.expose()) else { unreachable!() };
+            run.handle(to.get(), Input::Message(Message::rsa(node(3), message).unwrap()));
+        }
+    }
+    assert_eq!(run.reports, [].into());
 }

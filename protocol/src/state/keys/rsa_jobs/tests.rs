@@ -624,3 +624,13 @@ fn an_earlier_state_version_restores_no_generated_version_and_says_why() {
     let refusal = new.ask(ROOT, None, RestoreCommand::Activate { core, ready: BTreeMap::new() }).unwrap_err();
     assert_eq!((refusal.code, RequiredVersion::of(&refusal)), (ErrorCode::WrongState, Some(RequiredVersion(5))));
 }
+
+#[test]
+fn no_rotation_is_planned_for_a_key_whose_shape_cannot_generate() {
+    let mut cluster = Cluster::new();
+    let id = cluster.begin_import("all-three", 2048, plan(3, 3));
+    cluster.commit(&core(&cluster.operation(id).ceremony, 2048, None));
+    for action in [rotating(), Action::ScheduleKey { at_ms: MINUTE_MS, planned: Planned::Rotate }] {
+        assert_eq!(code(cluster.ask(ROOT, Some(id), action)), ErrorCode::InvalidArgument);
+    }
+}

@@ -94,6 +94,13 @@ impl<'a> Present<'a> {
                     self.has_version(key, KeyState::Destroying).await?.then(|| format!("key undelete {key}")),
                 )
             }
+            // A queued job would make its version active later.
+            _ if matches!(command.as_action(), Some(Action::CreateKey { .. } | Action::RotateKey { .. }))
+                && self.has_version(key, KeyState::Pending).await?
+                && self.client.pending_rsa_version(key).await?.is_some() =>
+            {
+                vec![format!("key cancel {key}")]
+            }
             // Unlike a deletion, this can be taken back if the key turns out to be needed.
             _ if matches!(command.as_action(), Some(Action::CreateKey { .. })) => {
                 Vec::from_iter(self.has_version(key, KeyState::Active).await?.then(|| format!("key suspend {key}")))
