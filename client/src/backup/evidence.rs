@@ -97,8 +97,7 @@ impl Evidence {
     ) -> Result<T, Error> {
         let saved = log_keys.iter().filter_map(|key| PublicKey::from_bytes(key).ok());
         let keys = saved.chain(self.log_key.iter().map(|given| given.key));
-        let mut error =
-            Error::new(ErrorCode::VerificationFailed, "the snapshot has no log key to verify this file with");
+        let mut error = Error::new(ErrorCode::VerificationFailed, "the backup has no log key to verify this file with");
         for key in keys {
             match verify(&VerifierKey::of_log(cluster, key)) {
                 Ok(verified) => return Ok(verified),

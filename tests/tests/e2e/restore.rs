@@ -108,7 +108,7 @@ fn a_strict_restore_of_an_earlier_state_confirms_what_was_withdrawn_only_by_name
     assert_eq!(command_for(&sh, "key `paused` was suspended"), "symbolon restore confirm --all");
     sh.ok("symbolon restore confirm --all --key paused")
         .prints("still suspended: stolen")
-        .prints("forgotten: admin, leaver")
+        .prints("clients not restored: admin, leaver")
         .prints("created the log key");
     assert!(command_for(&sh, "key `paused` was suspended").contains("restore dismiss"), "it stays a step");
     sh.ok("symbolon sign paused plain --out signature");

@@ -57,8 +57,8 @@ pub(crate) async fn note_if_no_approvers(context: &Context, client: &Client) {
     let (Some(Approval { group, .. }), Ok(groups)) = (Approval::parse(BUILT_IN), client.groups().await) else { return };
     if groups.get(&group).is_none_or(BTreeSet::is_empty) {
         context.out.note(&format!(
-            "custodians of backups approve nothing. Uses of master keys need an approval from the client group \
-             `{group}`, which is empty: see `symbolon group add`"
+            "these custodians only hold backups. If you create master keys, their uses need an approval from the client \
+             group `{group}`, which is empty: see `symbolon group add`"
         ));
     }
 }

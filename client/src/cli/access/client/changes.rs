@@ -85,8 +85,8 @@ pub(crate) async fn warn_of_leftovers(context: &Context, client: &Client, name: 
     });
     leftovers.take(NAMED).for_each(|leftover| context.out.warn(&leftover));
     context.out.note(&format!(
-        "its proposals and the actions of `key schedule` will not be carried out. Its other changes stay, also pending \
-         deletions and custodians: `symbolon client changes {name}` lists them"
+        "the proposals and scheduled actions of `{name}` will not be carried out. Its other changes stay, including \
+         pending deletions and custodians: `symbolon client changes {name}` lists them"
     ));
 }
 

@@ -265,7 +265,7 @@ fn show(context: &Context, document: &json::Finished) -> Done {
     let json::Finished { keys, clients, suspended_keys, forgotten_clients, done, steps } = document;
     let confirmed = format!("{} and {}", counted(keys.len(), "key"), counted(clients.len(), "client"));
     out.line(&format!("the restore is finished: confirmed {confirmed}"))?;
-    for (what, names) in [("still suspended", suspended_keys), ("forgotten", forgotten_clients)] {
+    for (what, names) in [("still suspended", suspended_keys), ("clients not restored", forgotten_clients)] {
         if !names.is_empty() {
             out.line(&format!("{what}: {}", first_of(names.iter())))?;
         }
