@@ -69,8 +69,7 @@ fn the_drill_restores_keys_clients_and_policies_into_a_larger_cluster() {
     let old = Cluster::start(3);
     let sh = Shell::new(old.cli());
     sh.ok(&format!(
-        r#"symbolon audit init
-           symbolon identity new --file app
+        r#"symbolon identity new --file app
            symbolon client add app --public-key app.pub --role signer --key '*'
            echo 'forbid (principal, action == Action::"destroy key", resource);' >keep.cedar
            symbolon policy put keep keep.cedar
