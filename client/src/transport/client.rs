@@ -110,8 +110,8 @@ impl Shared {
 /// calls from them. The later groups administer the cluster.
 ///
 /// - **Setting up:** [Connecting](#connecting) · [Handles with other settings](#handles-with-other-settings) ·
-///   [What a client knows](#what-a-client-knows) · [Confirmed reads](#confirmed-reads) ·
-///   [Known members](#known-members) · [Justifying proposals](#justifying-proposals)
+///   [What a client knows](#what-a-client-knows) · [Justifying proposals](#justifying-proposals) ·
+///   [Confirmed reads](#confirmed-reads) · [Known members](#known-members)
 /// - **Signing:** [Signing](#signing) · [Signing many messages](#signing-many-messages) ·
 ///   [Signing with approvals](#signing-with-approvals)
 /// - **Protecting data:** [Encrypting and decrypting](#encrypting-and-decrypting) · [Data keys](#data-keys) ·

@@ -94,7 +94,8 @@ def test_a_stolen_token_is_stopped_and_what_it_read_is_found(site, kind):
         assert site.agent.reload() == "reloaded"
     else:
         site.shell(revoke, accessor=accessor)
-        with pytest.raises(hvac.exceptions.Forbidden, match="the token or a parent was revoked or has expired"):
+        # The cluster refuses the read, or the agent does if it no longer has the token in its cache.
+        with pytest.raises(hvac.exceptions.Forbidden, match=r"a parent was revoked or has expired|invalid token"):
             hvac.Client(site.agent.vault, grandchild).read("secret/data/shop/db")
     assert not site.reads(stolen, "db") and not site.reads(grandchild, "db") and site.reads(honest, "db")
 

@@ -121,7 +121,7 @@ def test_every_name_is_its_own_secret(site, name, engine):
     assert get(token, f"{data}/a,b") == "a,b"
     for spelling, status in {"application,prod": 403, "application%2Cprod": 403, "application+2Cprod+@": 404}.items():
         assert token.call("GET", f"{data}/{spelling}").status == status, spelling
-    for path, cause in {"," * 90: "at most 255", "a%FFb": "not UTF-8", "a%0Ab": "not printable"}.items():
+    for path, cause in {"," * 90: "the limit is 255", "a%FFb": "not UTF-8", "a%0Ab": "not printable"}.items():
         assert_refused(put(site.root, f"{data}/{path}"), 400, cause)
         assert_refused(token.call("GET", f"{data}/{path}"), 404, cause)
 

@@ -218,7 +218,8 @@ struct Used {
 
 impl Used {
     /// Whether the coordinator of `slot` used the pair in a different session.
-    fn is_in_other_session(&self, (coordinator, session): &Slot) -> bool {
+    fn is_in_other_session(&self, slot: &Slot) -> bool {
+        let (coordinator, session) = slot;
         self.by.0 == *coordinator && self.by.1 != *session
     }
 }

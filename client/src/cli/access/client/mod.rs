@@ -221,7 +221,7 @@ async fn assign_all(client: &Client, name: &Name, key: PublicKey, assignments: &
             Err(error) if is_registered(client, name, key).await => last = last.or(Err(error)),
             Err(error) => {
                 let hint = "a name and a public key each belong to one client: choose another name for a new client, \
-                            or give the existing client's own public key";
+                            or replace the existing client's key with `symbolon client set-identity`";
                 return Err(error.with_hint(hint).into());
             }
         }

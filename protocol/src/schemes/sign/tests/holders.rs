@@ -113,7 +113,7 @@ fn one_request_gets_as_many_sets_as_can_be_needed() {
     let round1 = world.round1(5);
     let refusal = world.first(2, &round1, NOW).unwrap_err();
     assert_eq!(refusal.code, ErrorCode::PeerMisbehaved);
-    assert!(refusal.message.contains("4 times"));
+    assert!(refusal.message.contains("4 sessions"));
     // Ended nonces do not give a new try; another request does.
     assert!(world.first(2, &round1, NOW + 10_000).is_err());
     world.ask(2);
