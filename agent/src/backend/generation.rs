@@ -70,17 +70,17 @@ impl Template {
         let name = key.name();
         let bits = key.rsa_bits(key.current);
         let policy = &key.view.policy;
-        if bits == self.rsa_size.map(RsaSize::bits)
+        if self.rsa_size.is_some_and(|size| bits.is_none_or(|bits| bits == size.bits()))
             && key.view.tags == self.tags
             && policy.rotate_every_ms == self.rotate_every_ms
             && policy.content == self.payloads
         {
             return Ok(());
         }
+        let size = bits.map(|bits| format!(" with {bits} bits")).unwrap_or_default();
         let message = format!(
-            "an earlier call has asked for key `{name}` as RSA with {} bits, and this call has another type, size or \
-             setting: repeat the earlier call, or delete that key",
-            bits.unwrap_or_default()
+            "an earlier call has asked for key `{name}` as RSA{size}, and this call has another type, size or setting: \
+             repeat the earlier call, or delete that key"
         );
         Err(Error::new(ErrorCode::AlreadyExists, message))
     }
@@ -121,13 +121,18 @@ impl Generator {
         PlanOptions { threshold: self.settings.threshold, holders: self.settings.holders, ..PlanOptions::default() }
     }
 
+    /// Whether new keys are included in backups.
+    pub(super) async fn backs_up(&self) -> Result<bool, Error> {
+        Ok(self.settings.backup && self.client.backups(0).await?.custody.is_some())
+    }
+
     pub(super) async fn prepare(&self, plan: RosterPlan, template: Template) -> Result<Prepared, Error> {
         let NewKeys { backup, allow_degraded, .. } = self.settings;
         let mut new = NewKey::new(plan);
         new.tags = template.tags;
         new.policy.rotate_every_ms = template.rotate_every_ms;
         new.policy.content = template.payloads;
-        let (client, note) = if backup && self.client.backups(0).await?.custody.is_some() {
+        let (client, note) = if self.backs_up().await? {
             (self.client.with_backup().await?.0, "included in backups")
         } else {
             (self.client.with_deadline(self.client.deadline()), "not backed up")

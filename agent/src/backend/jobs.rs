@@ -7,10 +7,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use symbolon_client::catalog::EntryChange;
-use symbolon_client::{Client, Error, KeySuite, Name, PlanOptions, RotateOptions, STATE_VERSION_5, millis, now_ms};
+use symbolon_client::{
+    Client, Error, KeyOrigin, KeySuite, Name, PlanOptions, RotateOptions, STATE_VERSION_5, millis, now_ms,
+};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::identity::tagged_hash;
+use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::request::RosterPlan;
 
 use super::cache::changing;
 use super::generation::{Generator, Prepared, Template};
@@ -66,15 +70,20 @@ impl Generator {
         if !self.generates_rsa().await? {
             return Ok(Some("RSA keys are generated after `symbolon cluster upgrade --to 5`".to_owned()));
         }
-        match self.client.plan_rsa(name, &self.plan_options()).await {
+        match self.plan_rsa(name).await {
             Err(error) if error.code() == ErrorCode::InvalidArgument => Ok(Some(error.message().to_owned())),
             plan => plan.map(|_| None),
         }
     }
 
+    pub(super) async fn plan_rsa(&self, name: &Name) -> Result<RosterPlan, Error> {
+        let plan = self.client.plan_rsa(name, &self.plan_options()).await;
+        plan.map_err(|error| advise(error, "set `threshold` in the agent's `[new_keys]` to"))
+    }
+
     /// Queues the job of a new RSA key, and returns the key as it is then.
     pub(crate) async fn begin(&self, name: &Name, template: Template) -> Result<Key, Error> {
-        let plan = self.client.plan_rsa(name, &self.plan_options()).await?;
+        let plan = self.plan_rsa(name).await?;
         let Prepared { client, new, options, note } = self.prepare(plan, template).await?;
         let begun = changing(client.begin_rsa_key(name, new, options)).await?;
         tracing::info!(request = %begun.request_id, "generating RSA key `{name}`, {note}");
@@ -96,7 +105,8 @@ impl Generator {
     /// Queues the job of a new version, and returns its number.
     pub(crate) async fn begin_rotation(&self, key: &Key) -> Result<KeyVersion, Error> {
         let plan = self.client.plan_rotation(key, &PlanOptions::default()).await?;
-        let begun = changing(self.client.begin_rsa_rotation(key.name(), plan, RotateOptions::default())).await?;
+        let begun = changing(self.client.begin_rsa_rotation(key.name(), plan, RotateOptions::default())).await;
+        let begun = begun.map_err(|error| advise(error, "run `symbolon key rotate` with --threshold"))?;
         tracing::info!(request = %begun.request_id, "generating version {} of RSA key `{}`", begun.version, key.name());
         Ok(begun.version)
     }
@@ -104,21 +114,38 @@ impl Generator {
     /// Rotates an RSA key, unless this call repeats one that has. It fails as [`Generator::finish`] does.
     pub(crate) async fn rotate_once(&self, name: &Name) -> Result<(Key, Rotation), Error> {
         let key = self.shown(name).await?;
+        // Only a call that begins a job is checked by the cluster, which may then ask for approvals.
+        let right = unless_denied(self.client.authorise("rotate key", name.as_str()).await)?;
         let is_owed = |awaited: Awaited| awaited.version == key.current && awaited.is_recent();
         if key.job.is_none() && self.awaited(name).await?.is_some_and(is_owed) {
+            right?;
+            enforced(Some(&self.client.confirm_rotation(&key, key.current).await?))?;
             return self.hand_over(name).await.map(|()| (key, Rotation::Earlier));
         }
+        // A caller may have the right to rotate, and none to labels. Its late repeat then rotates again.
+        let mark = async |version| unless_denied(self.mark(name, version).await).map(|marked| marked.is_ok());
+        let next = key.view.latest().and_then(|latest| latest.number.next());
+        let expected = key.job.map(|job| job.version).or(next).filter(|_| right.is_ok());
+        let mut is_marked = match expected {
+            Some(version) => mark(version).await?,
+            None => false,
+        };
         let version = match key.job {
-            Some(job) => job.version,
+            Some(job) => right.map(|_| job.version)?,
             None => match self.begin_rotation(&key).await {
-                Err(busy) if busy.code() == ErrorCode::OperationRunning => {
-                    self.shown(name).await?.job.ok_or(busy)?.version
-                }
-                begun => begun?,
+                Ok(version) => version,
+                Err(error) => match self.shown(name).await?.job {
+                    Some(job) if error.code() == ErrorCode::OperationRunning => right.map(|_| job.version)?,
+                    // The mark would claim the version of whoever rotates next.
+                    None if is_marked && !error.may_take_effect() => return self.hand_over(name).await.and(Err(error)),
+                    _ => return Err(error),
+                },
             },
         };
-        // A caller may have the right to rotate, and none to labels. Its late repeat then rotates again.
-        let is_marked = self.mark(name, version).await.is_ok();
+        // The numbers leave a gap after a restore.
+        if expected != Some(version) {
+            is_marked = mark(version).await?;
+        }
         let key = self.finish(name, version).await?;
         enforced(Some(&self.client.confirm_rotation(&key, version).await?))?;
         if is_marked {
@@ -145,14 +172,15 @@ impl Generator {
     pub(crate) async fn finish(&self, name: &Name, version: KeyVersion) -> Result<Key, Error> {
         self.wait(name, version).await?.ok_or_else(|| {
             let message = format!(
-                "version {version} of RSA key `{name}` is being generated, which can take minutes. The job goes on: \
-                 repeat this call until it succeeds. `symbolon key wait {name}` shows the progress"
+                "version {version} of RSA key `{name}` is being generated, which can take minutes, or waits for its \
+                 backup. The job goes on: repeat this call until it succeeds. `symbolon key wait {name}` shows the \
+                 progress"
             );
             Error::new(ErrorCode::OperationRunning, message)
         })
     }
 
-    /// Cancels the job of a key, if it has one. It is refused if that has just finished.
+    /// Cancels the job of a key, if it has one. It is refused if that has just finished, or is staged.
     pub(crate) async fn cancel(&self, key: &Key) -> Result<(), Error> {
         let Some(job) = key.job else { return Ok(()) };
         changing(self.client.cancel_generation(key.name(), job.version)).await.map(drop)
@@ -160,7 +188,7 @@ impl Generator {
 
     /// The name for the RSA key of a call that names none: `prefix`, and `digits` of a hash of `request`. Each repeat
     /// of the call gets the same name until the key is [handed over](Generator::hand_over), or until `is_spent` says
-    /// that it has served.
+    /// that it has served. The name of a key that is not [the requester's own](Generator::is_own) is skipped.
     ///
     /// The caller [marks](Generator::mark) the name before it begins a job. Without that mark, a finished key is never
     /// returned.
@@ -168,6 +196,7 @@ impl Generator {
         &self,
         (prefix, digits): (&str, usize),
         request: &[u8],
+        template: &Template,
         is_spent: impl Fn(&Key, Awaited) -> bool + Sync,
     ) -> Result<Name, Error> {
         for number in 0..NAMES_OF_REQUEST {
@@ -175,10 +204,12 @@ impl Generator {
             let name = Name::new(&format!("{prefix}{:.digits$}", hex::encode(hash.as_bytes())));
             let name = name.map_err(|error| Error::new(ErrorCode::InvalidArgument, error.to_string()))?;
             let is_free = match Key::fetch_with_job(&self.client, &name).await? {
-                None => !is_retired(&self.client, &name).await?,
-                Some(key) if key.is_unfinished() => true,
+                None => !is_taken(&self.client, &name).await?,
+                Some(key) if key.has_failed() => true,
                 Some(key) => {
-                    key.is_enabled() && self.awaited(&name).await?.is_some_and(|awaited| !is_spent(&key, awaited))
+                    let is_owed = |awaited| key.is_enabled() && !is_spent(&key, awaited);
+                    (key.is_unfinished() || self.awaited(&name).await?.is_some_and(is_owed))
+                        && Box::pin(self.is_own(&key, template)).await?
                 }
             };
             if is_free {
@@ -213,11 +244,31 @@ impl Generator {
     }
 }
 
-/// Whether a key that no listener can use has the name, as after a revocation during its job.
-async fn is_retired(client: &Client, name: &Name) -> Result<bool, Error> {
+/// Separates a refusal for lack of a right, which becomes the inner error, from other failures.
+fn unless_denied<T>(result: Result<T, Error>) -> Result<Result<T, Error>, Error> {
+    match result {
+        Err(error) if error.code() != ErrorCode::PermissionDenied => Err(error),
+        result => Ok(result),
+    }
+}
+
+/// Replaces the advice to give a flag, which the agent's callers do not have. The threshold follows `advice`.
+fn advise(error: Error, advice: &str) -> Error {
+    match error.message().split_once("give --threshold") {
+        Some((cause, rest)) => Error::new(error.code(), format!("{cause}{advice}{rest}")),
+        None => error,
+    }
+}
+
+/// Whether a key that no listener can use has the name, as during an import, or after a revocation during its job.
+async fn is_taken(client: &Client, name: &Name) -> Result<bool, Error> {
     match client.peek_key(name).await {
-        // A job may have begun just now.
-        Ok(key) => Ok(key.view.latest().is_some_and(is_finished)),
+        Ok(key) => {
+            // A job may have begun just now.
+            let is_job = key.suite() == KeySuite::Rsa && key.view.origin_of(KeyVersion::FIRST) == KeyOrigin::Generated;
+            let mut versions = key.view.versions.iter();
+            Ok(versions.any(|one| is_finished(one) || (one.state == KeyState::Pending && !is_job)))
+        }
         Err(error) if error.code() == ErrorCode::NotFound => Ok(false),
         Err(error) => Err(error),
     }

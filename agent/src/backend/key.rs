@@ -11,6 +11,7 @@ use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::internal::{Algorithm, EcdsaCurve};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::request::VersionSelector;
+use symbolon_protocol::state::records::Trigger;
 use symbolon_protocol::state::view::VersionView;
 use symbolon_protocol::suite::RsaSize;
 
@@ -85,11 +86,12 @@ impl SigningAlgorithm {
     }
 }
 
-/// The generation of an RSA version, while it waits or runs.
+/// The generation of an RSA version, while it waits or runs, and while its result is staged until a backup holds it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Job {
     pub(crate) version: KeyVersion,
-    pub(crate) size: RsaSize,
+    /// The cluster does not show that of a staged version.
+    size: Option<RsaSize>,
 }
 
 pub(super) fn is_finished(version: &VersionView) -> bool {
@@ -99,6 +101,17 @@ pub(super) fn is_finished(version: &VersionView) -> bool {
 /// Whether the newest version of a key may be the subject of a [`Job`]. It may also be an import.
 pub(super) fn may_have_job(key: &VerifiedKey) -> bool {
     key.suite() == KeySuite::Rsa && key.view.latest().is_some_and(|latest| latest.state == KeyState::Pending)
+}
+
+/// The job of a pending version that is not in the queue, because it is staged or has only just been queued.
+fn unlisted_job(key: &VerifiedKey) -> Option<Job> {
+    let latest = key.view.latest().filter(|_| may_have_job(key))?;
+    let is_dealt = latest.running.as_ref().is_none_or(|running| running.trigger != Trigger::Generate);
+    let is_job = match key.view.current {
+        None => key.view.origin_of(latest.number) == KeyOrigin::Generated,
+        Some(_) => is_dealt,
+    };
+    is_job.then_some(Job { version: latest.number, size: None })
 }
 
 async fn show(client: &Client, name: &Name) -> Result<Option<VerifiedKey>, Error> {
@@ -142,7 +155,7 @@ impl Key {
 
     /// The size of a version's modulus, if it is RSA.
     pub(crate) fn rsa_bits(&self, version: KeyVersion) -> Option<u32> {
-        let planned = self.job.filter(|job| job.version == version).map(|job| job.size.bits());
+        let planned = self.job.filter(|job| job.version == version).and_then(|job| job.size).map(RsaSize::bits);
         planned.or_else(|| self.verifying_key(version)?.rsa_bits())
     }
 
@@ -156,10 +169,11 @@ impl Key {
         let mut job = None;
         if let Some(key) = shown.as_ref().filter(|key| may_have_job(key)) {
             let pending = Box::pin(client.rsa_job_of(key)).await?;
-            job = pending.map(|(version, generation)| Job { version, size: generation.size });
+            job = pending.map(|(version, generation)| Job { version, size: Some(generation.size) });
             if job.is_none() {
                 // It may have ended between the two reads.
                 shown = show(client, name).await?;
+                job = shown.as_ref().and_then(unlisted_job);
             }
         }
         let Some(key) = shown else { return Ok(None) };
@@ -171,14 +185,14 @@ impl Key {
         Ok(current.map(|current| Self { current, algorithm: SigningAlgorithm::Rsa, job, key: Arc::new(key) }))
     }
 
-    /// Whether it is an RSA key whose first version is being generated, or has failed.
+    /// Whether it is an RSA key whose first version is being generated, is staged, or has failed.
     pub(crate) fn is_unfinished(&self) -> bool {
         self.view.current.is_none()
     }
 
     /// Whether its first version will never come. Its name is free again.
     pub(crate) fn has_failed(&self) -> bool {
-        self.is_unfinished() && self.job.is_none()
+        self.is_unfinished() && self.state(self.current) == Some(KeyState::Failed)
     }
 
     pub(crate) fn name(&self) -> &Name {

@@ -2,6 +2,7 @@
 //!
 //! A [`Backend`] is that identity's handle to the cluster. It caches lookups, and never a holder's decision.
 
+mod adoption;
 mod authorisation;
 mod batch;
 mod cache;

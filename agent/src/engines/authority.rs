@@ -145,8 +145,8 @@ impl Mounted<'_> {
     /// of that.
     pub(crate) async fn unbind(&self) -> Result<Vec<String>> {
         let now = self.refreshed().await?;
-        let mut keys = Box::pin(abandon_keys(self.caller, &self.mount.path, None)).await?;
         now.bind(None).await?;
+        let mut keys = Box::pin(abandon_keys(self.caller, &self.mount.path, None)).await?;
         keys.extend(now.mount.authority.filter(|key| !keys.contains(key)));
         Ok(keys.iter().map(key_stays).collect())
     }
@@ -201,7 +201,7 @@ impl Mounted<'_> {
 }
 
 /// The warning for a key that a mount no longer has.
-pub(super) fn key_stays(key: &Name) -> String {
+pub(crate) fn key_stays(key: &Name) -> String {
     format!("key `{key}` stays in the cluster: `symbolon key delete` deletes it")
 }
 

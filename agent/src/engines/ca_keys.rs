@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use symbolon_client::{KeyPurpose, KeySuite, Name};
+use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::payload::ContentRule;
 use symbolon_protocol::suite::RsaSize;
@@ -86,7 +87,11 @@ impl Mounted<'_> {
                      curve in `key_type`"
                 ));
             }
-            warnings.push(format!("the key is {}, and not RSA as in Vault: {obstacle}", new.fallback));
+            warnings.push(format!(
+                "the key is {}, and not RSA as in Vault: {obstacle}. For RSA, change that and generate the CA again. \
+                 Otherwise name the curve in `key_type`, which ends this warning",
+                new.fallback
+            ));
         }
         if !fits_curve(suite, bits) {
             return bad("`key_bits` must be 256 for a generated CA key on a curve");
@@ -107,12 +112,12 @@ impl Mounted<'_> {
         template.set_rsa(size);
         let generator = &self.caller.generator;
         let is_spent = |key: &Key, _| new.certified.contains(&key.name());
-        let name =
-            generator.name_for((&key_prefix(&self.mount.path), NAME_DIGITS), new.call.as_bytes(), is_spent).await?;
+        let prefix = key_prefix(&self.mount.path);
+        let name = generator.name_for((&prefix, NAME_DIGITS), new.call.as_bytes(), &template, is_spent).await?;
         self.caller.authorise("sign", name.as_str()).await?;
         generator.mark(&name, KeyVersion::FIRST).await?;
         let key = generator.provide(&name, template.clone()).await?;
-        template.check_same(&key)?;
+        Box::pin(generator.check_own(&key, &template)).await?;
         Ok(CaKey { key, warnings: Vec::new(), claim: Claim(Some(name)) })
     }
 
@@ -155,7 +160,7 @@ async fn awaited_keys(caller: &Backend, mount: &Name) -> Result<Vec<Name>> {
 }
 
 /// Gives up the keys that calls in a mount are waiting for, or `only` one. Their jobs are cancelled. Returns those that
-/// had finished, which stay in the cluster.
+/// had finished or are staged, which stay in the cluster.
 pub(crate) async fn abandon_keys(caller: &Backend, mount: &Name, only: Option<&str>) -> Result<Vec<Name>> {
     let mut finished = Vec::new();
     for name in awaited_keys(caller, mount).await? {
@@ -163,7 +168,10 @@ pub(crate) async fn abandon_keys(caller: &Backend, mount: &Name, only: Option<&s
             continue;
         }
         match caller.key_with_job(&name, Age::Fresh).await? {
-            Some(key) if key.is_unfinished() => caller.generator.cancel(&key).await?,
+            Some(key) if key.is_unfinished() => match caller.generator.cancel(&key).await {
+                Err(error) if error.code() == ErrorCode::WrongState => finished.push(name.clone()),
+                cancelled => cancelled?,
+            },
             _ => finished.push(name.clone()),
         }
         caller.generator.hand_over(&name).await?;

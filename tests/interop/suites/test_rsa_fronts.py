@@ -5,9 +5,12 @@ tests, four generations of 2048 bits are finished.
 """
 
 import base64
+import hashlib
 import re
+import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -73,6 +76,13 @@ def only_key(cluster, prefix):
     return name, versions
 
 
+def ssh_ca_name(mount, number):
+    """A name that the agent derives for the RSA key of an SSH CA."""
+    tag = b"symbolon/agent-key-name/v1"
+    digest = hashlib.sha256(len(tag).to_bytes(4, "big") + tag + number.to_bytes(4, "big") + b"ssh")
+    return f"{mount}/ca-{digest.hexdigest()[:8]}"
+
+
 def finish(cluster, key):
     run(BIN / "symbolon", "key", "wait", key, env=cluster.env(), timeout=GENERATION_SECONDS)
 
@@ -110,7 +120,7 @@ def first(cluster, agent, vault, tmp_path_factory, require):
     kms = aws_client.connect(agent)
     # As in an SDK's own retries.
     kms.meta.events.register("before-send", lambda request, **_: request.headers.update({"amz-sdk-invocation-id": "1"}))
-    generate = pkcs11_command("--keypairgen", "--key-type", "rsa:2048", "--label", "mine")
+    generate = [sys.executable, Path(__file__).with_name("generate_pair.py"), MODULE, "earlier", "mine"]
     with (
         Agent(cluster, tmp_path_factory.mktemp("second")) as other,
         Process(generate, other.directory / "pkcs11.log", pkcs11_env(agent)) as program,
@@ -167,6 +177,23 @@ class TestWhileTheJobRuns:
         assert states(cluster, "old") == {"old": ["active", "pending"]}
         assert vault.write("/transit/sign/old", input=b64(MESSAGE))["key_version"] == 1
 
+    def test_joining_a_rotation_takes_the_right_to_rotate(self, cluster, tmp_path):
+        with Agent(cluster, tmp_path, cluster.identity("only-signs", ("signer", "*"))) as signer:
+            Api(signer.vault, signer.token).refuses(403, "", "/transit/keys/old/rotate")
+
+    def test_a_ca_skips_the_names_that_others_have_taken(self, cluster, vault, tmp_path):
+        ca, names = vault.enable("ssh", "taken"), [ssh_ca_name("taken", number) for number in range(3)]
+        # The same creator, but no deletion wait.
+        cluster.cli("key", "create", names[0], "--suite", "rsa", "--bits", "4096", "--no-wait")
+        rival = cluster.identity("rival", ("key-admin,signer", "*"))
+        with Agent(cluster, tmp_path, rival) as other, ThreadPoolExecutor() as pool:
+            # The same settings, but another creator.
+            for api, name in zip((Api(other.vault, other.token, "taken"), ca), names[1:], strict=True):
+                call = pool.submit(api.call, "POST", "config/ca")
+                wait_for("a job or a reply", lambda name=name, call=call: states(cluster, name) or call.done())
+                assert states(cluster, name) == {name: ["pending"]}, call.result().text
+            cancel_all(cluster, "taken/")
+
     def test_a_root_has_one_job_of_vaults_default_size(self, cluster, vault, first):
         for reply in first.root:
             assert_goes_on(reply)
@@ -174,9 +201,13 @@ class TestWhileTheJobRuns:
         assert only_key(cluster, "pki/")[1] == ["pending"]
         vault.refuses(404, "", "/pki/issuers", "LIST")
 
-    def test_disabling_a_mount_cancels_its_job(self, cluster, vault, first):
+    def test_disabling_a_mount_cancels_its_job_unless_it_is_refused(self, cluster, vault, first, tmp_path):
         for reply in first.request:
             assert_goes_on(reply)
+        identity = cluster.identity("only-cancels", ("key-admin", "gone/ca-*"), ("auditor", "*"))
+        with Agent(cluster, tmp_path, identity) as other:
+            Api(other.vault, other.token).refuses(403, "", "/sys/mounts/gone", "DELETE")
+        assert only_key(cluster, "gone/")[1] == ["pending"]
         vault.ok("DELETE", "/sys/mounts/gone")
         assert only_key(cluster, "gone/")[1] == ["failed"]
 
@@ -319,6 +350,8 @@ class TestOnceTheJobIsDone:
         made = run(*command, env=pkcs11_env(agent), timeout=GENERATION_SECONDS).stdout
         assert "never extractable, local" in made
         assert states(cluster, "hsm/") == {key: ["active"]}
+        listed = run(*pkcs11_command("--list-objects"), env=pkcs11_env(agent)).stdout
+        assert len(re.findall("label: +mine", listed)) == 2 and "earlier" not in listed
         files = ["--input-file", written(tmp_path / "message", MESSAGE), "--output-file", tmp_path / "signature"]
         key_id = re.search(r"ID: +(\w+)", made)[1]
         run(*pkcs11_command("--sign", "--id", key_id, "--mechanism", "SHA256-RSA-PKCS", *files), env=pkcs11_env(agent))
@@ -343,10 +376,50 @@ def test_a_ca_is_told_if_the_agents_threshold_rules_rsa_out(cluster, start_agent
     ca = vault.enable("ssh", name)
     for asked in {"key_type": "ssh-rsa"}, {"key_bits": 4096}:
         ca.refuses(400, "takes 5 nodes", "config/ca", **asked)
-    assert re.search("is ed25519, and not RSA.*takes 5 nodes", ca.warnings("config/ca"))
-    vault.refuses(400, "takes 5 nodes", f"/transit/keys/{name}", type="rsa-2048")
+    assert re.search("is ed25519, and not RSA.*takes 5 nodes.*generate the CA again", ca.warnings("config/ca"))
+    vault.refuses(400, r"takes 5 nodes.*agent's `\[new_keys\]` to 2", f"/transit/keys/{name}", type="rsa-2048")
     with aws_client.refused("UnsupportedOperation", "takes 5 nodes"):
         aws_client.create(aws_client.connect(agent), KeySpec="RSA_2048", KeyUsage="SIGN_VERIFY")
+
+
+@pytest.fixture
+def staging(tmp_path):
+    """An agent whose cluster stages each new version, because its backup service has stopped."""
+    with Cluster(tmp_path / "cluster") as cluster, Agent(cluster, tmp_path / "agent") as agent:
+        public = [tmp_path / f"{name}.pub" for name in ("ann", "bob")]
+        for file in public:
+            cluster.cli("custodian", "new", file.stem, "--key", file.with_suffix(".key"), "--out", file)
+        cluster.cli("custodian", "set", "--threshold", "2", *public)
+        RsaKey(cluster, "old", "--backup")
+        command = [BIN / "symbolon", "backup", "run", "--dir", tmp_path / "backups"]
+        with Process(command, tmp_path / "service.log", cluster.env(cluster.identity("job", ("backup", None)))):
+            cluster.cli("cluster", "settings", "--enable", "backup-require")
+
+        def wait_until_staged(count):
+            deadline = time.monotonic() + GENERATION_SECONDS
+            while sum(bool(key["staged_version"]) for key in cluster.json("backup", "status")["keys"]) < count:
+                assert time.monotonic() < deadline
+                time.sleep(1)
+
+        yield SimpleNamespace(cluster=cluster, agent=agent, wait=wait_until_staged)
+
+
+@pytest.mark.long
+def test_a_staged_version_is_unfinished_at_every_front(staging):
+    cluster, agent = staging.cluster, staging.agent
+    vault = Api(agent.vault, agent.token)
+    ca = vault.enable("ssh", "ssh")
+    cluster.cli("key", "rotate", "old", "--no-wait")
+    assert_goes_on(ca.call("POST", "config/ca", key_bits=2048))
+    staging.wait(2)
+    key, _ = only_key(cluster, "ssh/")
+    assert_goes_on(ca.call("POST", "config/ca", key_bits=2048))
+    assert states(cluster, "ssh/") == {key: ["pending"]}
+    assert_goes_on(vault.call("POST", "/transit/keys/old/rotate"))
+    assert aws_client.describe(aws_client.connect(agent), key)["KeyState"] == "Creating"
+    versions = gcp_client.connect(agent).list_crypto_key_versions(parent=f"{RING}/cryptoKeys/old")
+    assert [version.state.name for version in versions] == ["ENABLED", "PENDING_GENERATION"]
+    assert f"`{key}` stays" in vault.ok("DELETE", "/sys/mounts/ssh").json()["warnings"][0]
 
 
 @pytest.mark.long

@@ -58,6 +58,10 @@ pub(super) fn material_id(key: &Key, version: KeyVersion) -> String {
 fn kind(key: &Key) -> Value {
     let (spec, field) = match key.purpose() {
         KeyPurpose::Sign if let Some(bits) = key.rsa_bits(key.current) => (format!("RSA_{bits}"), "SigningAlgorithms"),
+        // The size of a staged key is not known.
+        KeyPurpose::Sign if key.algorithm == SigningAlgorithm::Rsa => {
+            return json!({"KeyUsage": usage(key), "SigningAlgorithms": algorithms(key)});
+        }
         KeyPurpose::Sign => {
             let spec = SIGNING_SPECS.into_iter().find(|(_, suite)| *suite == key.suite());
             (spec.unwrap_or_default().0.to_owned(), "SigningAlgorithms")

@@ -55,6 +55,12 @@ fn is_final(error: &Error) -> bool {
     !error.may_take_effect() && error.proposal().is_none()
 }
 
+fn rsa_template(size: RsaSize) -> Template {
+    let mut template = Template::new(KeyPurpose::Sign);
+    template.set_rsa(size);
+    template
+}
+
 fn deletion_refusal(error: Error) -> Refusal {
     match refusal(error) {
         // The key is there, but its state rules this out.
@@ -175,7 +181,7 @@ impl Store {
 
     /// The name for an RSA key. A program that is started again finds its job by the label and id of the private key.
     /// Without those, only the requests of one call share a job.
-    async fn rsa_name(&self, private: &Attributes, call_id: Option<Vec<u8>>) -> Result<Name, Error> {
+    async fn rsa_name(&self, private: &Attributes, call_id: Option<Vec<u8>>, size: RsaSize) -> Result<Name, Error> {
         let names = [CKA_LABEL, CKA_ID].map(|kind| private.get(&kind).map(hex::encode).unwrap_or_default());
         let request = match call_id {
             _ if names.iter().any(|name| !name.is_empty()) => names.join(" ").into_bytes(),
@@ -183,7 +189,7 @@ impl Store {
             None => return self.random_name(),
         };
         let is_spent = |_: &backend::Key, awaited: Awaited| !awaited.is_recent();
-        self.backend.generator.name_for((&self.prefix, 2 * RANDOM_BYTES), &request, is_spent).await
+        self.backend.generator.name_for((&self.prefix, 2 * RANDOM_BYTES), &request, &rsa_template(size), is_spent).await
     }
 
     async fn add(&self, name: &Name, labels: &Labels) -> Result<(), Error> {
@@ -263,8 +269,7 @@ impl Store {
         offered: &[Key],
     ) -> Result<backend::Key, Refusal> {
         let generator = &self.backend.generator;
-        let mut template = Template::new(KeyPurpose::Sign);
-        template.set_rsa(size);
+        let template = rsa_template(size);
         let found = self.backend.key_with_job(name, Age::Fresh).await.map_err(refusal)?;
         if let Some(key) = found.filter(|key| !key.has_failed()) {
             template.check_same(&key).map_err(refusal)?;
@@ -272,7 +277,7 @@ impl Store {
         } else {
             self.add_key(name, labels, offered).await?;
             generator.mark(name, KeyVersion::FIRST).await.map_err(refusal)?;
-            match generator.join(name, template).await {
+            match generator.join(name, template.clone()).await {
                 // The entry is that of the call which came first.
                 Err(error) if error.code() == ErrorCode::AlreadyExists => return Err(refusal(error)),
                 begun => self.or_remove(name, begun).await?,
@@ -283,6 +288,11 @@ impl Store {
             Ok(None) => return Err(Refusal { code: CKR_PENDING, message: format!("generating RSA key `{name}`") }),
             Err(error) => return Err(Refusal { code: CKR_FUNCTION_FAILED, ..refusal(error) }),
         };
+        Box::pin(generator.check_own(&key, &template)).await.map_err(refusal)?;
+        // The call that began the job may have had other names.
+        let all = [Part::Public, Part::Private].into_iter().flat_map(|part| NAMES.map(|kind| part.label(FIRST, kind)));
+        let names = Vec::from_iter(all.map(|label| (label.clone(), labels.get(&label).cloned())));
+        self.change(name, names.into_iter()).await.map_err(refusal)?;
         generator.hand_over(name).await.map(|()| key).map_err(refusal)
     }
 
@@ -310,8 +320,10 @@ impl Store {
         let public = template::of_key(&public, CKO_PUBLIC_KEY, suite, &kind)?;
         let private = template::of_key(&private, CKO_PRIVATE_KEY, suite, &kind)?;
         [&public, &private].into_iter().try_for_each(|names| self.check_free(names, offered))?;
-        let name =
-            if rsa_size.is_some() { Box::pin(self.rsa_name(&private, call_id)).await } else { self.random_name() };
+        let name = match rsa_size {
+            Some(size) => Box::pin(self.rsa_name(&private, call_id, size)).await,
+            None => self.random_name(),
+        };
         let name = name.map_err(refusal)?;
         let mut labels =
             Labels::from_iter(Part::Public.encode(FIRST, &public).chain(Part::Private.encode(FIRST, &private)));

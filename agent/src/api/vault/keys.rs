@@ -346,10 +346,9 @@ impl<'a> Named<'a> {
         Ok(key)
     }
 
-    /// A caller that may only create must not get a key that another has created meanwhile. It may wait for the job of
-    /// an RSA key, since that may be its own.
+    /// A caller that may only create must not get a key that another has created meanwhile.
     async fn generate(&self, name: &Name, template: Template) -> std::result::Result<Key, symbolon_client::Error> {
-        let Some(writes @ Writes::OnlyCreate) = self.delegated.filter(|_| template.rsa_size.is_none()) else {
+        let Some(writes @ Writes::OnlyCreate) = self.delegated else {
             return self.backend.generator.provide(name, template).await;
         };
         let created = Box::pin(self.backend.generator.create(name, template)).await;

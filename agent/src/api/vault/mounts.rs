@@ -23,6 +23,7 @@ use super::reply::{Reply, data, no_content, warned};
 use super::route::{Endpoint, Route, UNVERSIONED, is_kv_word, is_unversioned, is_word};
 use crate::backend::{Age, Backend, Failure, Scope};
 use crate::base::fields::{Fields, extend};
+use crate::engines::authority::key_stays;
 use crate::engines::ca_keys::abandon_keys;
 use crate::engines::lifetimes::{LEASES, lease, lifetimes};
 use crate::engines::pki::config::check_understood;
@@ -579,17 +580,25 @@ async fn disable(call: &Call<'_>, place: &Place) -> Result<Reply> {
     if mount.engine == Engine::Kv {
         Box::pin(empty_mount(call.backend, mount)).await?;
     }
-    if mount.engine.is_authority() {
-        Box::pin(abandon_keys(call.backend, &mount.path, None)).await?;
-    }
     call.backend.remove_mount(mount).await?;
+    let mut warnings = Vec::new();
+    if mount.engine.is_authority() {
+        match Box::pin(abandon_keys(call.backend, &mount.path, None)).await {
+            Ok(finished) => warnings.extend(finished.iter().map(key_stays)),
+            Err(error) => warnings.push(format!(
+                "the mount is disabled, but RSA keys may still be generated for it, until `symbolon key cancel`: {}",
+                error.message
+            )),
+        }
+    }
     if let Some(pki) = pki
         && let Err(error) = Box::pin(forget_mount(&pki)).await
     {
-        return warned(format!(
-            "the mount is disabled, but its issuers or stored certificates remain: {}",
-            error.message
-        ));
+        warnings
+            .push(format!("the mount is disabled, but its issuers or stored certificates remain: {}", error.message));
+    }
+    if !warnings.is_empty() {
+        return Ok(Reply { warnings, ..Reply::new(Value::Null) });
     }
     changed(is_unversioned(mount)).await
 }
