@@ -371,7 +371,7 @@ engines() {
   vault POST pki/roles/web '{}'
   vault POST pki/revoke '{"serial_number":"01:02"}'
   vault POST sys/mounts/ssh '{"type":"ssh"}'
-  vault POST ssh/config/ca
+  vault POST ssh/config/ca '{"key_type":"ed25519"}'
   vault DELETE sys/mounts/ssh
   vault POST sys/mounts/db '{"type":"database"}'
   vault POST db/config/pg '{"plugin_name":"postgresql-database-plugin","allowed_roles":"*","password":"'"$PGPASSWORD"'",
