@@ -55,9 +55,9 @@ impl Generator {
 fn may_be_creator(requester: &Owner, creator: &Name) -> bool {
     let Some(account) = requester.role().or(requester.client_name()) else { return true };
     // The cluster shows only the identity of a session that has ended, and shortens a long label.
-    let is_unknown = creator.as_str().parse::<PublicKey>().is_ok()
-        || (requester.subject_name().is_some() && SESSION_PREFIX.len() + requester.label().len() > NAME_BYTES);
-    is_unknown
+    let is_unknown =
+        creator.as_str().parse::<PublicKey>().is_ok() || SESSION_PREFIX.len() + requester.label().len() > NAME_BYTES;
+    (is_unknown && requester.subject_name().is_some())
         || requester.client_name() == Some(creator)
         || creator.as_str().starts_with(&format!("{SESSION_PREFIX}{account}/"))
 }

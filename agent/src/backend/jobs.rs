@@ -90,6 +90,12 @@ impl Generator {
         self.shown(name).await.map_err(|error| error.after_commit(begun.request_id))
     }
 
+    /// Like [`Generator::begin`], and then waits as [`Generator::finish`] does.
+    pub(crate) async fn create_rsa(&self, name: &Name, template: Template) -> Result<Key, Error> {
+        self.begin(name, template).await?;
+        self.finish(name, KeyVersion::FIRST).await
+    }
+
     /// Like [`Generator::begin`], but returns a key that has the name already. An unfinished one must match the
     /// template.
     pub(crate) async fn join(&self, name: &Name, template: Template) -> Result<Key, Error> {
@@ -116,11 +122,15 @@ impl Generator {
         let key = self.shown(name).await?;
         // Only a call that begins a job is checked by the cluster, which may then ask for approvals.
         let right = unless_denied(self.client.authorise("rotate key", name.as_str()).await)?;
-        let is_owed = |awaited: Awaited| awaited.version == key.current && awaited.is_recent();
+        let is_owed =
+            |awaited: Awaited| awaited.version == key.current && awaited.is_recent() && !key.is_imported(key.current);
         if key.job.is_none() && self.awaited(name).await?.is_some_and(is_owed) {
-            right?;
+            right.clone()?;
             enforced(Some(&self.client.confirm_rotation(&key, key.current).await?))?;
-            return self.hand_over(name).await.map(|()| (key, Rotation::Earlier));
+            // A caller without the right to labels cannot have left the mark, and gets a version of its own.
+            if unless_denied(self.hand_over(name).await)?.is_ok() {
+                return Ok((key, Rotation::Earlier));
+            }
         }
         // A caller may have the right to rotate, and none to labels. Its late repeat then rotates again.
         let mark = async |version| unless_denied(self.mark(name, version).await).map(|marked| marked.is_ok());
@@ -147,6 +157,11 @@ impl Generator {
             is_marked = mark(version).await?;
         }
         let key = self.finish(name, version).await?;
+        // A staged version has no certificate yet, so an import looks like a job until it is active.
+        if key.is_imported(version) {
+            let message = format!("version {version} of key `{name}` was imported meanwhile: repeat this call");
+            return Err(Error::new(ErrorCode::OperationRunning, message));
+        }
         enforced(Some(&self.client.confirm_rotation(&key, version).await?))?;
         if is_marked {
             self.hand_over(name).await?;

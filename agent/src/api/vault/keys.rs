@@ -351,7 +351,11 @@ impl<'a> Named<'a> {
         let Some(writes @ Writes::OnlyCreate) = self.delegated else {
             return self.backend.generator.provide(name, template).await;
         };
-        let created = Box::pin(self.backend.generator.create(name, template)).await;
+        let generator = &self.backend.generator;
+        let created = match template.rsa_size {
+            Some(_) => Box::pin(generator.create_rsa(name, template)).await,
+            None => Box::pin(generator.create(name, template)).await,
+        };
         writes.check(created.as_ref().is_err_and(|error| error.code() == ErrorCode::AlreadyExists))?;
         created
     }
