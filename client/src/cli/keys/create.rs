@@ -32,8 +32,9 @@ const LOOK: Duration = Duration::from_millis(250);
 /// Who holds shares.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Holders {
-    /// Holders required to use the key [default: more than half of the roster; to generate an RSA key, half, and at
-    /// most 4]
+    /// Holders required to use the key [default: more than half of the roster]
+    ///
+    /// To generate an RSA key, the default is half of the roster, rounded up, and at most 4.
     #[arg(long, value_name = "T")]
     threshold: Option<usize>,
     /// Nodes that hold the key's shares [default: all nodes, at most seven]

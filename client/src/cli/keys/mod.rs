@@ -45,9 +45,6 @@ use crate::cli::common::parse;
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Create a key by distributed key generation; no machine ever holds the private key
-    ///
-    /// An RSA key takes seconds to minutes. Its generation goes on if the command is interrupted: repeat the command or
-    /// run `key wait` to wait again, and `key cancel` to end it.
     Create {
         #[command(flatten)]
         key: Create,
@@ -61,10 +58,10 @@ pub(crate) enum Command {
         suite: KeySuite,
         #[command(flatten)]
         rsa: generation::RsaOptions,
-        /// Exclude the key from backups despite any setting, and from warnings about missing backups
+        /// Exclude the key from backups despite any setting, and from their warnings
         #[arg(long, conflicts_with = "backup")]
         no_backup: bool,
-        /// Make every version resist a quantum computer; for the purposes encrypt and derive
+        /// Make every version of an encrypt or derive key resist a quantum computer
         #[arg(long)]
         post_quantum: bool,
         #[command(flatten)]
