@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::TcpListener;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
@@ -165,6 +166,10 @@ fn the_readme_shows_real_output() {
 
 fn follow(steps: &[Step]) {
     let _ports = lock("default-ports");
+    // The nodes of the previous test were killed, but may not have ended yet.
+    wait_until("the tour's ports to be free", PATIENCE, || {
+        (25_000..25_100).all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok())
+    });
     let _slot = Slot::take();
     let directory = tempfile::TempDir::with_prefix("symbolon-tour-").unwrap();
     let target = directory.path().join("target");
