@@ -125,11 +125,12 @@ pub mod import {
 
 /// The generation of RSA keys.
 pub mod rsa_generation {
+    pub use crate::api::generation::GenerationStatus;
     pub use crate::holder::dealing::attempt::Workload;
     pub use crate::holder::dealing::rsa::RsaMessage;
     pub use crate::sharing::rsa_generation::party::{Next, Outgoing, Party, Round};
     pub use crate::sharing::rsa_generation::{Fault, Generated, MESSAGE_BYTES, Terms};
-    pub use crate::state::keys::rsa_jobs::{RsaGeneration, RsaProgress, generation};
+    pub use crate::state::keys::rsa_jobs::{RsaGeneration, RsaProgress, generation, staged_size};
 }
 
 /// The additional keys and the stored certificates of PKI mounts.

@@ -10,11 +10,12 @@ use symbolon_client::catalog::EntryChange;
 use symbolon_client::{
     Client, Error, KeyOrigin, KeySuite, Name, PlanOptions, RotateOptions, STATE_VERSION_5, millis, now_ms,
 };
-use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::error::{ErrorCode, NEEDS_APPROVALS};
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::identity::tagged_hash;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::request::RosterPlan;
+use symbolon_protocol::suite::RsaSize;
 
 use super::cache::changing;
 use super::generation::{Generator, Prepared, Template};
@@ -78,7 +79,7 @@ impl Generator {
 
     pub(super) async fn plan_rsa(&self, name: &Name) -> Result<RosterPlan, Error> {
         let plan = self.client.plan_rsa(name, &self.plan_options()).await;
-        plan.map_err(|error| advise(error, "set `threshold` in the agent's `[new_keys]` to"))
+        plan.map_err(|error| advise(error, "the agent takes it from `threshold` in `[new_keys]`"))
     }
 
     /// Queues the job of a new RSA key, and returns the key as it is then.
@@ -88,12 +89,6 @@ impl Generator {
         let begun = changing(client.begin_rsa_key(name, new, options)).await?;
         tracing::info!(request = %begun.request_id, "generating RSA key `{name}`, {note}");
         self.shown(name).await.map_err(|error| error.after_commit(begun.request_id))
-    }
-
-    /// Like [`Generator::begin`], and then waits as [`Generator::finish`] does.
-    pub(crate) async fn create_rsa(&self, name: &Name, template: Template) -> Result<Key, Error> {
-        self.begin(name, template).await?;
-        self.finish(name, KeyVersion::FIRST).await
     }
 
     /// Like [`Generator::begin`], but returns a key that has the name already. An unfinished one must match the
@@ -112,7 +107,8 @@ impl Generator {
     pub(crate) async fn begin_rotation(&self, key: &Key) -> Result<KeyVersion, Error> {
         let plan = self.client.plan_rotation(key, &PlanOptions::default()).await?;
         let begun = changing(self.client.begin_rsa_rotation(key.name(), plan, RotateOptions::default())).await;
-        let begun = begun.map_err(|error| advise(error, "run `symbolon key rotate` with --threshold"))?;
+        let begun =
+            begun.map_err(|error| advise(error, "`symbolon key rotate --threshold` rotates with another threshold"))?;
         tracing::info!(request = %begun.request_id, "generating version {} of RSA key `{}`", begun.version, key.name());
         Ok(begun.version)
     }
@@ -121,9 +117,12 @@ impl Generator {
     pub(crate) async fn rotate_once(&self, name: &Name) -> Result<(Key, Rotation), Error> {
         let key = self.shown(name).await?;
         // Only a call that begins a job is checked by the cluster, which may then ask for approvals.
-        let right = unless_denied(self.client.authorise("rotate key", name.as_str()).await)?;
-        let is_owed =
-            |awaited: Awaited| awaited.version == key.current && awaited.is_recent() && !key.is_imported(key.current);
+        let right = match self.client.authorise("rotate key", name.as_str()).await {
+            Err(refusal) if refusal.details().contains_key(NEEDS_APPROVALS) => Ok(()),
+            answer => unless_denied(answer)?.map(drop),
+        };
+        let is_rotated = key.current != KeyVersion::FIRST && !key.is_imported(key.current);
+        let is_owed = |awaited: Awaited| is_rotated && awaited.version == key.current && awaited.is_recent();
         if key.job.is_none() && self.awaited(name).await?.is_some_and(is_owed) {
             right.clone()?;
             enforced(Some(&self.client.confirm_rotation(&key, key.current).await?))?;
@@ -141,11 +140,11 @@ impl Generator {
             None => false,
         };
         let version = match key.job {
-            Some(job) => right.map(|_| job.version)?,
+            Some(job) => right.map(|()| job.version)?,
             None => match self.begin_rotation(&key).await {
                 Ok(version) => version,
                 Err(error) => match self.shown(name).await?.job {
-                    Some(job) if error.code() == ErrorCode::OperationRunning => right.map(|_| job.version)?,
+                    Some(job) if error.code() == ErrorCode::OperationRunning => right.map(|()| job.version)?,
                     // The mark would claim the version of whoever rotates next.
                     None if is_marked && !error.may_take_effect() => return self.hand_over(name).await.and(Err(error)),
                     _ => return Err(error),
@@ -157,11 +156,6 @@ impl Generator {
             is_marked = mark(version).await?;
         }
         let key = self.finish(name, version).await?;
-        // A staged version has no certificate yet, so an import looks like a job until it is active.
-        if key.is_imported(version) {
-            let message = format!("version {version} of key `{name}` was imported meanwhile: repeat this call");
-            return Err(Error::new(ErrorCode::OperationRunning, message));
-        }
         enforced(Some(&self.client.confirm_rotation(&key, version).await?))?;
         if is_marked {
             self.hand_over(name).await?;
@@ -267,12 +261,12 @@ fn unless_denied<T>(result: Result<T, Error>) -> Result<Result<T, Error>, Error>
     }
 }
 
-/// Replaces the advice to give a flag, which the agent's callers do not have. The threshold follows `advice`.
+/// Tells the agent's callers, who have no flags, how to set the lower threshold that a refusal asks for.
 fn advise(error: Error, advice: &str) -> Error {
-    match error.message().split_once("give --threshold") {
-        Some((cause, rest)) => Error::new(error.code(), format!("{cause}{advice}{rest}")),
-        None => error,
+    if !error.details().contains_key(RsaSize::HIGHEST_THRESHOLD) {
+        return error;
     }
+    Error::new(error.code(), format!("{}; {advice}", error.message()))
 }
 
 /// Whether a key that no listener can use has the name, as during an import, or after a revocation during its job.

@@ -11,7 +11,6 @@ use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::internal::{Algorithm, EcdsaCurve};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::request::VersionSelector;
-use symbolon_protocol::state::records::Trigger;
 use symbolon_protocol::state::view::VersionView;
 use symbolon_protocol::suite::RsaSize;
 
@@ -90,8 +89,7 @@ impl SigningAlgorithm {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Job {
     pub(crate) version: KeyVersion,
-    /// The cluster does not show that of a staged version.
-    size: Option<RsaSize>,
+    size: RsaSize,
 }
 
 pub(super) fn is_finished(version: &VersionView) -> bool {
@@ -103,22 +101,28 @@ pub(super) fn may_have_job(key: &VerifiedKey) -> bool {
     key.suite() == KeySuite::Rsa && key.view.latest().is_some_and(|latest| latest.state == KeyState::Pending)
 }
 
-/// The job of a pending version that is not in the queue, because it is staged or has only just been queued.
-fn unlisted_job(key: &VerifiedKey) -> Option<Job> {
-    let latest = key.view.latest().filter(|_| may_have_job(key))?;
-    let is_dealt = latest.running.as_ref().is_none_or(|running| running.trigger != Trigger::Generate);
-    let is_job = match key.view.current {
-        None => key.view.origin_of(latest.number) == KeyOrigin::Generated,
-        Some(_) => is_dealt,
-    };
-    is_job.then_some(Job { version: latest.number, size: None })
-}
-
 async fn show(client: &Client, name: &Name) -> Result<Option<VerifiedKey>, Error> {
     match client.show_key(name).await {
         Err(error) if error.code() == ErrorCode::NotFound => Ok(None),
         shown => shown.map(Some),
     }
+}
+
+/// A key with its job, from two reads that agree.
+async fn show_with_job(client: &Client, name: &Name) -> Result<Option<(VerifiedKey, Option<Job>)>, Error> {
+    let newest = |key: &VerifiedKey| (key.view.id, key.view.latest().map(|latest| latest.number));
+    let mut without_job = None;
+    while let Some(key) = show(client, name).await? {
+        // A version that is still pending after it had no job is being imported.
+        if !may_have_job(&key) || without_job == Some(newest(&key)) {
+            return Ok(Some((key, None)));
+        }
+        if let Some((version, size)) = Box::pin(client.pending_rsa_size(&key)).await? {
+            return Ok(Some((key, Some(Job { version, size }))));
+        }
+        without_job = Some(newest(&key));
+    }
+    Ok(None)
 }
 
 /// A key that encrypts, signs or computes MACs. It has a current version, unless it [is
@@ -155,7 +159,7 @@ impl Key {
 
     /// The size of a version's modulus, if it is RSA.
     pub(crate) fn rsa_bits(&self, version: KeyVersion) -> Option<u32> {
-        let planned = self.job.filter(|job| job.version == version).and_then(|job| job.size).map(RsaSize::bits);
+        let planned = self.job.filter(|job| job.version == version).map(|job| job.size.bits());
         planned.or_else(|| self.verifying_key(version)?.rsa_bits())
     }
 
@@ -165,18 +169,7 @@ impl Key {
 
     /// Like [`Key::fetch`], but with the key's job, and also for an unfinished key.
     pub(super) async fn fetch_with_job(client: &Client, name: &Name) -> Result<Option<Self>, Error> {
-        let mut shown = show(client, name).await?;
-        let mut job = None;
-        if let Some(key) = shown.as_ref().filter(|key| may_have_job(key)) {
-            let pending = Box::pin(client.rsa_job_of(key)).await?;
-            job = pending.map(|(version, generation)| Job { version, size: Some(generation.size) });
-            if job.is_none() {
-                // It may have ended between the two reads.
-                shown = show(client, name).await?;
-                job = shown.as_ref().and_then(unlisted_job);
-            }
-        }
-        let Some(key) = shown else { return Ok(None) };
+        let Some((key, job)) = show_with_job(client, name).await? else { return Ok(None) };
         if key.view.current.is_some() || key.suite() != KeySuite::Rsa {
             return Ok(Self::new(key).map(|key| Self { job, ..key }));
         }

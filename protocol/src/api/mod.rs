@@ -6,6 +6,7 @@ pub mod backup;
 pub mod ballot;
 pub mod ceremony;
 pub mod events;
+pub(crate) mod generation;
 pub mod peer;
 pub mod readiness;
 #[cfg(test)]

@@ -94,9 +94,17 @@ def test_a_stolen_token_is_stopped_and_what_it_read_is_found(site, kind):
         assert site.agent.reload() == "reloaded"
     else:
         site.shell(revoke, accessor=accessor)
-        # The cluster refuses the read, or the agent does if it no longer has the token in its cache.
-        with pytest.raises(hvac.exceptions.Forbidden, match=r"a parent was revoked or has expired|invalid token"):
-            hvac.Client(site.agent.vault, grandchild).read("secret/data/shop/db")
+
+        def is_unknown_to_the_agent():
+            with pytest.raises(hvac.exceptions.Forbidden) as refused:
+                hvac.Client(site.agent.vault, grandchild).read("secret/data/shop/db")
+            # The cluster refuses the read for as long as the agent has the session in its cache.
+            if "a parent was revoked or has expired" in str(refused.value):
+                return False
+            assert "invalid token" in str(refused.value)
+            return True
+
+        wait_for("the agent's cache to expire", is_unknown_to_the_agent)
     assert not site.reads(stolen, "db") and not site.reads(grandchild, "db") and site.reads(honest, "db")
 
     calls = [line.split("\t") for line in site.shell(find, accessor=accessor).splitlines()]

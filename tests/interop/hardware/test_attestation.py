@@ -4,6 +4,8 @@ import base64
 import hashlib
 import json
 
+import pytest
+
 from devices import symbolond
 from harness import BIN, eventually, run
 
@@ -67,3 +69,16 @@ def test_an_attestation_verifies_offline_and_only_as_it_was_made(own_cluster, st
         forged = body.replace(old, new)
         file.write_text(f"{header}\n{base64.b64encode(forged + hashlib.sha256(forged).digest()).decode()}\n")
         fails("is invalid", *pins, challenge=challenge)
+
+
+@pytest.mark.long
+def test_an_attestation_says_at_which_threshold_an_rsa_key_was_generated(own_cluster, start_tpm, tmp_path):
+    cluster, file = own_cluster, tmp_path / "attestation"
+    pins = [seal(cluster, node, start_tpm(f"tpm{node}")) for node in cluster.NODES]
+    create = ["key", "create", "root", "--suite", "rsa", "--bits", "2048", "--no-wait"]
+    eventually(lambda: cluster.cli(*create), despite=AssertionError)
+    run(BIN / "symbolon", "key", "wait", "root", env=cluster.env(), timeout=900)
+    cluster.cli("key", "reshare", "root", "--threshold", "3")
+    eventually(lambda: cluster.cli("key", "attest", "root", "--challenge", "8", "--out", file), despite=AssertionError)
+    verified = cluster.cli("key", "verify-attestation", file, "--key", "root", "--challenge", "8", *pins)
+    assert "threshold 3, epoch" in verified and "at threshold 2: the private key was never whole" in verified

@@ -6,6 +6,7 @@ tests, four generations of 2048 bits are finished.
 
 import base64
 import hashlib
+import json
 import re
 import sys
 import time
@@ -107,6 +108,13 @@ def cancel_all(cluster, prefix):
             run(BIN / "symbolon", "key", "cancel", key, env=cluster.env(), check=False)
 
 
+def token_with(served, owner, *capabilities):
+    """The API for a token that has these capabilities on every path."""
+    root, policy = Api(served.vault, owner.token), "-".join(capabilities)
+    root.write(f"/sys/policies/acl/{policy}", policy=f'path "*" {{ capabilities = {json.dumps(capabilities)} }}')
+    return Api(served.vault, root.ok("POST", "/auth/token/create", policies=[policy]).json()["auth"]["client_token"])
+
+
 @pytest.fixture(scope="module")
 def first(cluster, agent, vault, tmp_path_factory, require):
     """The replies to calls whose jobs could not finish. They are made side by side, some also at a second agent."""
@@ -180,6 +188,30 @@ class TestWhileTheJobRuns:
     def test_joining_a_rotation_takes_the_right_to_rotate(self, cluster, tmp_path):
         with Agent(cluster, tmp_path, cluster.identity("only-signs", ("signer", "*"))) as signer:
             Api(signer.vault, signer.token).refuses(403, "", "/transit/keys/old/rotate")
+
+    def test_a_rotation_that_was_approved_is_joined(self, cluster, tmp_path, name):
+        RsaKey(cluster, name)
+        approver = cluster.identity(f"{name}-approver", ("auditor", "*"))
+        cluster.cli("group", "add", name, f"{name}-approver")
+        rule = f'forbid (principal, action == Action::"rotate key", resource == Key::"{name}");'
+        cluster.cli("policy", "put", name, "-", input=f'@approval("1 of {name}") {rule}')
+        config = written(tmp_path / "agent.toml", "timeout_seconds = 3\n")
+        with Agent(cluster, tmp_path / "agent", args=["--config", config]) as served:
+            refused = Api(served.vault, served.token).call("POST", f"/transit/keys/{name}/rotate")
+        assert refused.status_code == 403 and states(cluster, name) == {name: ["active"]}
+        cluster.cli("approval", "approve", re.search("[0-9a-f]{64}", refused.text)[0], identity=approver)
+        with Agent(cluster, tmp_path / "restarted", args=["--config", config]) as served:
+            assert_goes_on(Api(served.vault, served.token).call("POST", f"/transit/keys/{name}/rotate"))
+        assert states(cluster, name) == {name: ["active", "pending"]}
+        cancel_all(cluster, name)
+
+    def test_a_token_that_may_only_create_begins_no_job(self, cluster, tmp_path, name):
+        owner = Owner(cluster, name)
+        with owner.agent(tmp_path) as served:
+            token = token_with(served, owner, "create")
+            token.refuses(403, "`update`", f"/transit/keys/{name}", type="rsa-2048")
+            token.refuses(400, "not supported", f"/transit/encrypt/{name}", type="rsa-2048", plaintext="")
+        assert not states(cluster, name)
 
     def test_a_ca_skips_the_names_that_others_have_taken(self, cluster, vault, tmp_path):
         ca, names = vault.enable("ssh", "taken"), [ssh_ca_name("taken", number) for number in range(3)]
@@ -281,9 +313,7 @@ class TestWhileTheJobRuns:
         owner = Owner(cluster, name, tenant=tenant)
         with owner.agent(tmp_path) as served, ThreadPoolExecutor() as pool:
             root = Api(served.vault, owner.token)
-            root.write("/sys/policies/acl/all", policy='path "*" { capabilities = ["create", "update", "delete"] }')
-            created = root.ok("POST", "/auth/token/create", policies=["all"]).json()
-            token = Api(served.vault, created["auth"]["client_token"])
+            token = token_with(served, owner, "create", "update", "delete")
             prefix = f"{tenant}/{name}" if tenant else name
             for engine, path, body in (("ssh", "config/ca", {}), ("transit", "keys/new", {"type": "rsa-4096"})):
                 mount = token.at(root.enable(engine, f"{name}-{engine}").mount)
@@ -377,7 +407,7 @@ def test_a_ca_is_told_if_the_agents_threshold_rules_rsa_out(cluster, start_agent
     for asked in {"key_type": "ssh-rsa"}, {"key_bits": 4096}:
         ca.refuses(400, "takes 5 nodes", "config/ca", **asked)
     assert re.search("is ed25519, and not RSA.*takes 5 nodes.*generate the CA again", ca.warnings("config/ca"))
-    vault.refuses(400, r"takes 5 nodes.*agent's `\[new_keys\]` to 2", f"/transit/keys/{name}", type="rsa-2048")
+    vault.refuses(400, r"takes 5 nodes.*threshold 2.*`\[new_keys\]`", f"/transit/keys/{name}", type="rsa-2048")
     with aws_client.refused("UnsupportedOperation", "takes 5 nodes"):
         aws_client.create(aws_client.connect(agent), KeySpec="RSA_2048", KeyUsage="SIGN_VERIFY")
 
@@ -390,7 +420,8 @@ def staging(tmp_path):
         for file in public:
             cluster.cli("custodian", "new", file.stem, "--key", file.with_suffix(".key"), "--out", file)
         cluster.cli("custodian", "set", "--threshold", "2", *public)
-        RsaKey(cluster, "old", "--backup")
+        for key in "old", "reimported":
+            RsaKey(cluster, key, "--backup")
         command = [BIN / "symbolon", "backup", "run", "--dir", tmp_path / "backups"]
         with Process(command, tmp_path / "service.log", cluster.env(cluster.identity("job", ("backup", None)))):
             cluster.cli("cluster", "settings", "--enable", "backup-require")
@@ -405,18 +436,28 @@ def staging(tmp_path):
 
 
 @pytest.mark.long
-def test_a_staged_version_is_unfinished_at_every_front(staging):
+def test_a_staged_version_is_unfinished_at_every_front(staging, tmp_path):
     cluster, agent = staging.cluster, staging.agent
     vault = Api(agent.vault, agent.token)
     ca = vault.enable("ssh", "ssh")
     cluster.cli("key", "rotate", "old", "--no-wait")
     assert_goes_on(ca.call("POST", "config/ca", key_bits=2048))
-    staging.wait(2)
+    newer = written(tmp_path / "newer.pem", run("openssl", "genrsa", "2048").stdout)
+    newer.chmod(0o600)
+    reimport = ["key", "rotate", "reimported", "--import", newer, "--timeout", "9s"]
+    assert "is staged" in run(BIN / "symbolon", *reimport, env=cluster.env(), check=False).stderr
+    staging.wait(3)
+    origins = [cluster.json("key", "show", key)["versions"][1]["origin"] for key in ("old", "reimported")]
+    assert origins == ["generated", "imported"]
+    refused = vault.call("POST", "/transit/keys/reimported/rotate")
+    assert not refused.ok and "is staged" in refused.text
     key, _ = only_key(cluster, "ssh/")
     assert_goes_on(ca.call("POST", "config/ca", key_bits=2048))
     assert states(cluster, "ssh/") == {key: ["pending"]}
     assert_goes_on(vault.call("POST", "/transit/keys/old/rotate"))
-    assert aws_client.describe(aws_client.connect(agent), key)["KeyState"] == "Creating"
+    shown = aws_client.describe(aws_client.connect(agent), key)
+    assert (shown["KeyState"], shown["KeySpec"]) == ("Creating", "RSA_2048")
+    ca.refuses(400, "RSA with 2048 bits", "config/ca", key_bits=4096)
     versions = gcp_client.connect(agent).list_crypto_key_versions(parent=f"{RING}/cryptoKeys/old")
     assert [version.state.name for version in versions] == ["ENABLED", "PENDING_GENERATION"]
     assert f"`{key}` stays" in vault.ok("DELETE", "/sys/mounts/ssh").json()["warnings"][0]

@@ -7,6 +7,7 @@ import hvac
 import pytest
 
 from aws_client import REGION, connect, decrypt, describe, encrypt
+from harness import BIN, run
 from logins.issuer import AUDIENCE, Issuer
 from owners import Owner
 from vault_support import b64, client_of
@@ -88,6 +89,50 @@ resource "vault_kv_secret_v2" "plain" {
   name                = "application,prod"
   data_json           = jsonencode({ n = "1" })
   delete_all_versions = true
+}
+"""
+
+# The CAs have Vault's default key type.
+VAULT_RSA = """
+provider "vault" {
+  max_retries = 60
+}
+
+resource "vault_mount" "engine" {
+  for_each = toset(["transit", "pki", "ssh"])
+  path     = "terraform-rsa/${each.key}"
+  type     = each.key
+}
+
+resource "vault_transit_secret_backend_key" "release" {
+  backend          = vault_mount.engine["transit"].path
+  name             = "release"
+  type             = "rsa-2048"
+  deletion_allowed = true
+}
+
+resource "vault_pki_secret_backend_root_cert" "root" {
+  backend     = vault_mount.engine["pki"].path
+  type        = "internal"
+  common_name = "Root"
+}
+
+resource "vault_ssh_secret_backend_ca" "ssh" {
+  backend              = vault_mount.engine["ssh"].path
+  generate_signing_key = true
+  key_bits             = 2048
+}
+"""
+
+AWS_RSA = """
+resource "aws_kms_key" "release" {
+  customer_master_key_spec = "RSA_2048"
+  key_usage                = "SIGN_VERIFY"
+  tags                     = { team = "build" }
+}
+
+output "key" {
+  value = aws_kms_key.release.key_id
 }
 """
 
@@ -241,13 +286,16 @@ output "made" {
 """
 
 
-def test_the_aws_provider(agent, apply):
-    env = {
+def aws_env(agent):
+    return {
         "AWS_ENDPOINT_URL": agent.aws,
         "AWS_REGION": REGION,
         "AWS_SHARED_CREDENTIALS_FILE": str(agent.directory / "aws-credentials"),
     }
-    terraform = apply(AWS, env)
+
+
+def test_the_aws_provider(agent, apply):
+    terraform = apply(AWS, aws_env(agent))
     kms, key = connect(agent), terraform("output", "-raw", "key")
     assert decrypt(kms, encrypt(kms, "alias/terraform/orders"), KeyId=key) == b"data"
     terraform("destroy", "-auto-approve")
@@ -260,6 +308,19 @@ def test_the_vault_provider(agent, apply):
     assert vault.write("terraform/transit/encrypt/orders", plaintext=b64(b"data"))["data"]["key_version"] == 1
     terraform("destroy", "-auto-approve")
     assert not any("terraform" in path for path in vault.sys.list_mounted_secrets_engines()["data"])
+
+
+def test_the_aws_provider_with_an_rsa_key(agent, apply, cluster):
+    key = apply(AWS_RSA, aws_env(agent))("output", "-raw", "key")
+    run(BIN / "symbolon", "key", "wait", f"aws/{key}", env=cluster.env(), timeout=900)
+    assert describe(connect(agent), key)["KeyState"] == "Enabled"
+
+
+def test_the_vault_provider_with_rsa_keys(agent, apply, cluster):
+    terraform = apply(VAULT_RSA, {"VAULT_ADDR": agent.vault, "VAULT_TOKEN": agent.token})
+    keys = [key for key in cluster.json("key", "list")["keys"] if key["name"].startswith("terraform-rsa/")]
+    assert [[version["generation_threshold"] for version in key["versions"]] for key in keys] == [[2]] * 3
+    terraform("destroy", "-auto-approve")
 
 
 def test_the_vault_provider_in_a_namespace(agent, apply):

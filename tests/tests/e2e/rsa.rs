@@ -230,7 +230,7 @@ fn a_generation_that_cannot_work_is_refused_before_it_begins() {
     let mut cluster = Cluster::start(4);
     let sh = shell(&cluster);
     for (options, cause) in [
-        ("--suite rsa --threshold 3", "takes 5 nodes, and the roster has 4: give --threshold 2"),
+        ("--suite rsa --threshold 3", "takes 5 nodes, and the roster has 4: generate it with threshold 2"),
         ("--suite rsa --roster node1,node2", "add a node"),
         ("--suite rsa --bits 1024", "2048, 3072 or 4096"),
         ("--suite rsa --allow-degraded", "never generated degraded"),
@@ -248,10 +248,10 @@ fn a_generation_that_cannot_work_is_refused_before_it_begins() {
 /// A search may end at any time, so the job under test is queued behind several large ones.
 #[test]
 fn a_job_is_left_resumed_and_cancelled() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::start(4);
     let sh = shell(&cluster);
     sh.ok("for n in {1..6}; do symbolon key create ahead$n --suite rsa --bits 4096 --no-wait; done");
-    let create = "symbolon key create new --suite rsa --bits 2048";
+    let create = "symbolon key create new --suite rsa --bits 2048 --roster node1,node2,node3";
     let first = sh.ok(&format!("{create} --no-wait -o json")).json();
     let again = sh.ok(&format!("{create} --no-wait -o json")).json();
     assert_eq!(
@@ -259,11 +259,16 @@ fn a_job_is_left_resumed_and_cancelled() {
         [&first["key_id"], &json!("pending"), &json!(null)]
     );
     sh.fails(5, "with 2048 bits", "symbolon key create new --suite rsa");
+    sh.fails(5, "another threshold or roster", &create.replace("node3", "node4"));
+    sh.fails(5, "another threshold or roster", &format!("{create},node4"));
     sh.fails(5, "other tags or rules", &format!("{create} --tag env=prod"));
+    sh.fails(5, "another expiry", &format!("{create} --expires 30d"));
     sh.fails(4, "symbolon key wait new", &format!("{create} --timeout 5s"));
     sh.ok("symbolon key wait new 2>notes & until grep -q 'queued behind' notes; do kill -0 $!; sleep 0.1; done
         kill $!; wait $! || grep 'symbolon key cancel new' notes");
     assert_eq!(sh.ok("symbolon key show new -o json").json()["versions"][0]["generation"]["bits"], 2048);
+
+    sh.ok("symbolon client changes admin").prints("symbolon key cancel new");
 
     assert_eq!(sh.ok("symbolon key cancel new -o json").json()["state"], "failed");
     assert!(sh.run("symbolon key wait new").stderr.contains("it was cancelled"));
@@ -332,7 +337,10 @@ fn an_approver_of_a_rotation_sees_the_fingerprint() {
     let signs_as_before = signs_like("a", "a.pem");
     let fingerprint = sh.ok("openssl pkey -in b.pem -pubout -outform DER | sha256sum | cut -c-64").text();
     sh.ok(&format!("{signs_as_before}; symbolon --identity ann approval show {proposal}")).prints(fingerprint.trim());
-    sh.ok(&format!("symbolon --identity ann approval approve {proposal}; symbolon key rotate a --import b.pem"));
+    sh.ok(&format!("symbolon --identity ann approval approve {proposal}"));
+    sh.fails(5, "waits for an import", "symbolon key wait a");
+    sh.fails(5, "no RSA version", "symbolon key cancel a");
+    sh.ok("symbolon key rotate a --import b.pem");
     sh.ok(&signs_like("a", "b.pem"));
 }
 

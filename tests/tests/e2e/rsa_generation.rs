@@ -10,9 +10,8 @@ use symbolon_protocol::backup::BackupFile;
 use symbolon_protocol::backup::file::File as _;
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::fresh::Report;
 use symbolon_protocol::id::{KeyId, KeyVersion, Name};
-use symbolon_protocol::internal::rsa_generation::{RsaGeneration, RsaProgress};
+use symbolon_protocol::internal::rsa_generation::{GenerationStatus, RsaProgress};
 use symbolon_protocol::request::{Action, Command, KeyCommand, RequestBody, SignedRequest};
 use symbolon_protocol::schema::private;
 use symbolon_protocol::state::view::KeyView;
@@ -66,10 +65,9 @@ impl Watcher {
             body.action = KeyCommand::ShowGeneration(KeyVersion::FIRST).into();
             body.key = Some(self.key);
             let answer = self.raw.query(&SignedRequest::sign_command(&body, &administrator)).ok()?.answer;
-            let (generation, _): (Option<RsaGeneration>, Option<Report>) = decode(&answer).unwrap();
-            match generation {
-                Some(generation) => generation.progress.filter(&is_reached).map(Some),
-                None => Some(None),
+            match decode(&answer).unwrap() {
+                GenerationStatus::Running(generation) => generation.progress.filter(&is_reached).map(Some),
+                _ => Some(None),
             }
         })
     }
@@ -321,4 +319,58 @@ fn five_nodes_end_as_five_holders_whether_three_or_all_of_them_generate() {
         (1..=2).for_each(|node| cluster.kill(node));
         wait_until_it_signs(&sh);
     }
+}
+
+#[test]
+fn keys_come_from_the_file_of_a_cluster_a_ceremony_an_approval_and_a_migration() {
+    let cluster = Cluster::start(3);
+    let sh = Shell::new(cluster.cli());
+    // Each command gives up before the shell would, and is then repeated.
+    let finish = |command: &str| {
+        wait_until(command, GENERATION, || {
+            let run = sh.run(&format!("{command} --timeout 20s"));
+            run.code == 0 || run.exits(4).code == 0
+        });
+    };
+    let versions = |key| shown(&sh, key)["versions"].as_array().unwrap().clone();
+
+    sh.ok(r#"symbolon config show >cluster.toml; printf '[keys.ca]\nsuite = "rsa"\nbits = 2048\nbackup = false\n' >>cluster.toml"#);
+    finish("symbolon config apply cluster.toml");
+    wait_until_it_signs(&sh);
+    sh.ok("symbolon config show").prints("bits = 2048");
+    assert_eq!(versions("ca").len(), 1);
+
+    sh.ok(r#"symbolon identity new --file ann; symbolon client add ann --public-key ann.pub --role auditor --key '*'
+        symbolon group add custodians ann
+        echo '@approval("1 of custodians") forbid (principal, action == Action::"rotate key", resource);' | symbolon policy put p -"#);
+    let refused = sh.run("symbolon key rotate ca -o json").exits(5).error();
+    let proposal = refused["details"]["proposal"].as_str().unwrap();
+    assert_eq!(versions("ca").len(), 1);
+    sh.ok(&format!("symbolon --identity ann approval show {proposal}")).prints("2048");
+    sh.ok(&format!("symbolon --identity ann approval approve {proposal}"));
+    finish("symbolon key wait ca");
+    assert_eq!(shown(&sh, "ca")["current"], 2);
+
+    let plan =
+        "symbolon ceremony plan root --suite rsa --bits 2048 --participant admin=node1 --participant ann=node2,node3";
+    let planned = sh.ok(&format!("{plan} -o json")).json();
+    let digest = planned["digest"].as_str().unwrap();
+    sh.ok(&format!("symbolon --identity ann ceremony confirm {digest}"));
+    finish(&format!("symbolon ceremony run {digest}"));
+    sh.ok(&format!(
+        r#"check=$(symbolon ceremony run {digest} -o json | python3 -c 'import json, sys; print(json.load(sys.stdin)["check_value"])')
+        symbolon ceremony attest root --node node1 --check "$check"
+        for node in node2 node3; do symbolon --identity ann ceremony attest root --node $node --check "$check"; done
+        symbolon ceremony record root --out record.json; symbolon ceremony verify record.json"#
+    ));
+
+    sh.ok("symbolon key create old; symbolon key export-public old --out old.pem");
+    finish("symbolon key migrate old --suite rsa --name new --out migration.json");
+    sh.ok("symbolon key verify-migration migration.json --public-key old.pem | openssl pkey -pubin -text")
+        .prints("3072 bit");
+
+    for key in ["ca", "root", "new"] {
+        assert!(versions(key).iter().all(|version| version["generation_threshold"] == 2), "{key}");
+    }
+    sh.ok("symbolon report algorithms --cbom cbom.json; cat cbom.json").prints("generation-threshold");
 }

@@ -346,16 +346,13 @@ impl<'a> Named<'a> {
         Ok(key)
     }
 
-    /// A caller that may only create must not get a key that another has created meanwhile.
+    /// A caller that may only create must not get a key that another has created meanwhile. It creates a key by
+    /// encrypting, so that key is never RSA.
     async fn generate(&self, name: &Name, template: Template) -> std::result::Result<Key, symbolon_client::Error> {
         let Some(writes @ Writes::OnlyCreate) = self.delegated else {
             return self.backend.generator.provide(name, template).await;
         };
-        let generator = &self.backend.generator;
-        let created = match template.rsa_size {
-            Some(_) => Box::pin(generator.create_rsa(name, template)).await,
-            None => Box::pin(generator.create(name, template)).await,
-        };
+        let created = Box::pin(self.backend.generator.create(name, template)).await;
         writes.check(created.as_ref().is_err_and(|error| error.code() == ErrorCode::AlreadyExists))?;
         created
     }

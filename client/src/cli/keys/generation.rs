@@ -60,6 +60,22 @@ pub(crate) struct Target {
     key: Name,
 }
 
+/// A pending RSA version that the nodes generate. Without its certificate, a key's view cannot tell it from an import.
+pub(crate) struct Generating {
+    pub(crate) version: KeyVersion,
+    /// None once the version only waits for its backup.
+    pub(crate) job: Option<RsaGeneration>,
+}
+
+impl Generating {
+    pub(super) async fn of(client: &Client, key: &VerifiedKey) -> Result<Option<Self>, Error> {
+        if let Some((version, job)) = client.rsa_job_of(key).await? {
+            return Ok(Some(Self { version, job: Some(job) }));
+        }
+        Ok(client.pending_rsa_size(key).await?.map(|(version, _)| Self { version, job: None }))
+    }
+}
+
 pub(super) async fn wait(context: &Context, Target { key: name }: Target) -> Done {
     let client = context.client(KEY_DEADLINE).await?;
     let key = client.peek_key(&name).await?;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use symbolon_client::{Client, KeyOrigin, KeyPurpose, Name, RsaGeneration, VerifiedKey};
+use symbolon_client::{Client, KeyOrigin, KeyPurpose, Name, VerifiedKey};
 use symbolon_protocol::id::{KeyVersion, NodeId};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::controls::ControlsView;
@@ -11,6 +11,7 @@ use symbolon_protocol::state::view::{Due, VersionView};
 
 use super::controls::{controls, last_use, secrets};
 use super::delete::Summary;
+use super::generation::Generating;
 use super::{earlier, generation, json, operation, schedule};
 use crate::cli::backup::{self, coverage};
 use crate::cli::common::context::{Context, DEADLINE};
@@ -33,16 +34,16 @@ pub(super) async fn show(context: &Context, name: &Name, version: Option<KeyVers
     }
     let (backup, known) = tokio::join!(coverage::of_key(&client, name), controls(context, &client, &key));
     let exposed = exposed_versions(context, &client, &key).await;
-    let job = client.rsa_job_of(&key).await?;
+    let generating = Generating::of(&client, &key).await?;
     if context.out.is_json() {
         let document = &json::Key::new(&client, &key, known.as_ref())
             .with_deletion(deletion.as_ref().map(Summary::json))
             .with_earlier_signing(earlier)
-            .with_generation(&client, job.as_ref())
+            .with_generation(&client, generating.as_ref())
             .with_exposed(&exposed);
         return context.out.json(&backup::json::With { document, backup });
     }
-    print_key(context, &client, &key, known.as_ref(), deletion.as_ref(), &exposed, job.as_ref())?;
+    print_key(context, &client, &key, known.as_ref(), deletion.as_ref(), &exposed, generating.as_ref())?;
     earlier.iter().try_for_each(|rule| context.out.line(&earlier::line(rule)))?;
     backup.iter().flat_map(coverage::key_lines).try_for_each(|line| context.out.line(&line))
 }
@@ -66,7 +67,7 @@ fn print_key(
     known: Option<&ControlsView>,
     deletion: Option<&Summary>,
     exposed: &BTreeMap<KeyVersion, Vec<String>>,
-    job: Option<&(KeyVersion, RsaGeneration)>,
+    generating: Option<&Generating>,
 ) -> Done {
     let out = &context.out;
     let view = &key.view;
@@ -118,10 +119,10 @@ fn print_key(
         {
             out.line(&format!("  {bits} bits, SHA-256 of the modulus {}", hex::encode(hash)))?;
         }
-        let job = job.filter(|(number, _)| *number == version.number).map(|(_, job)| job);
-        let origin = if job.is_some() { KeyOrigin::Generated } else { view.origin_of(version.number) };
+        let generating = generating.filter(|generating| generating.version == version.number);
+        let origin = if generating.is_some() { KeyOrigin::Generated } else { view.origin_of(version.number) };
         print_origin(out, key, version, origin)?;
-        if let Some(job) = job {
+        if let Some(job) = generating.and_then(|generating| generating.job.as_ref()) {
             out.line(&format!("  generating {}: {}", generation::terms(client, job), generation::describe(job)))?;
         }
         let holders = node_names(client, &version.roster).join(", ");

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use futures::future::select_ok;
 use symbolon_protocol::backup::ATTRIBUTE as BACKUP_ATTRIBUTE;
 use symbolon_protocol::error::{ErrorCode, Refusal};
-use symbolon_protocol::fresh::Report;
 use symbolon_protocol::id::{KeyId, KeyVersion, Name, NodeId, RequestId, Threshold};
-use symbolon_protocol::internal::rsa_generation::{RsaGeneration, RsaProgress};
+use symbolon_protocol::internal::rsa_generation::{GenerationStatus, RsaGeneration, RsaProgress};
+use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{Action, KeyCommand, RosterPlan, VersionSelector};
 use symbolon_protocol::state::records::Trigger;
@@ -38,9 +38,6 @@ const HEALING_INTERVAL: Duration = Duration::from_millis(200);
 const BARRIER_INTERVAL: Duration = Duration::from_secs(1);
 const EVERY_NODE_HINT: &str =
     "an RSA key is generated only while its whole roster is up: bring the nodes back, or name others with --roster";
-
-/// A node's answer to [`KeyCommand::ShowGeneration`]: the job until it ends, and then the barrier of its activation.
-type Shown = (Option<RsaGeneration>, Option<Report>);
 
 /// A version of an RSA key whose generation is queued or running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -137,13 +134,28 @@ impl Client {
             return Ok(None);
         }
         let request = self.prepare_show(key.view.id, version.number)?;
-        let terms = |(job, _): Shown| job.map(|job| (job.size, job.threshold, job.generators, job.awaited));
-        let (job, _) = self.query_majority_on("generation", request.clone(), terms).await?;
-        let Some(mut job) = job else { return Ok(None) };
+        let terms = |status| running(status).map(|job| (job.size, job.threshold, job.generators, job.awaited));
+        let status = self.query_majority_on("generation", request.clone(), terms).await?;
+        let Some(mut job) = running(status) else { return Ok(None) };
         if job.progress.is_none() && job.ahead.is_empty() {
             job.progress = self.ask_generators(&job.generators, &request).await;
         }
         Ok(Some((version.number, job)))
+    }
+
+    /// The newest version of a key that was just read, and its size, if that version is pending and comes from an RSA
+    /// generation. Unlike [`Client::rsa_job_of`], this covers a version that waits for its backup.
+    #[doc(hidden)] // shared with the command line and the agent
+    pub async fn pending_rsa_size(&self, key: &VerifiedKey) -> Result<Option<(KeyVersion, RsaSize)>, Error> {
+        let Some(version) = key.view.latest().filter(|latest| latest.state == KeyState::Pending) else {
+            return Ok(None);
+        };
+        if key.suite() != KeySuite::Rsa || self.state_version_at_least_2().await? < STATE_VERSION_5 {
+            return Ok(None);
+        }
+        let request = self.prepare_show(key.view.id, version.number)?;
+        let status = self.query_majority_on("generation", request, pending_size).await?;
+        Ok(pending_size(status).map(|size| (version.number, size)))
     }
 
     /// Waits until a version is certified and in use, at most until this handle's deadline. If the roster has more
@@ -184,9 +196,13 @@ impl Client {
         key.demand(version)?;
         let started = Instant::now();
         let check = |reply: v1::QueryReply| {
-            let (_, report): Shown = read("generation", &reply.answer)?;
-            let behind = || Refusal::new(ErrorCode::NotFresh, format!("this node has not activated version {version}"));
-            check_activation(self.trust(), key, version, report.ok_or_else(behind)?)
+            let GenerationStatus::Activated(report) = read("generation", &reply.answer)? else {
+                return Err(Refusal::new(
+                    ErrorCode::NotFresh,
+                    format!("this node has not activated version {version}"),
+                ));
+            };
+            check_activation(self.trust(), key, version, report)
         };
         let ask = async |client: Self| {
             let request = client.prepare_show(key.view.id, version)?;
@@ -272,9 +288,8 @@ impl Client {
         size: RsaSize,
         (plan, expires_ms): (&RosterPlan, Option<u64>),
     ) -> Result<Option<KeyVersion>, Error> {
-        let (Some((number, job)), Some(version)) = (self.rsa_job_of(key).await?, key.view.latest()) else {
-            return Ok(None);
-        };
+        let Some((number, job)) = self.rsa_job_of(key).await? else { return Ok(None) };
+        let expires = key.view.version(number).is_some_and(|version| version.expires_ms.is_some());
         let is_planned = |node: &NodeId| plan.roster.contains(node) || plan.spares.contains(node);
         let holders = [job.generators.as_slice(), &job.awaited].concat();
         let has_holders = holders.len() == plan.roster.len() && holders.iter().all(is_planned);
@@ -282,7 +297,7 @@ impl Client {
             format!("with {} bits", job.size)
         } else if job.threshold != plan.threshold || !has_holders {
             "with another threshold or roster".to_owned()
-        } else if version.expires_ms.is_some() != expires_ms.is_some() {
+        } else if expires != expires_ms.is_some() {
             "with another expiry".to_owned()
         } else {
             return Ok(Some(number));
@@ -369,8 +384,8 @@ impl Client {
         let client = self.with_deadline(self.deadline().min(PROGRESS_DEADLINE));
         let members = self.members();
         let ask = async |node: &Name| {
-            let answer = client.query_node::<Shown>(node, "generation", request.clone(), Vec::new()).await;
-            answer.ok().and_then(|answer| answer.for_display().0?.progress).ok_or(())
+            let answer = client.query_node::<GenerationStatus>(node, "generation", request.clone(), Vec::new()).await;
+            answer.ok().and_then(|answer| running(answer.for_display())?.progress).ok_or(())
         };
         let known = members.members.iter().filter(|(node, _)| generators.contains(node));
         let questions = Vec::from_iter(known.map(|(_, member)| Box::pin(ask(&member.name))));
@@ -397,6 +412,18 @@ pub(super) fn awaits_first_rsa_shares(key: &VerifiedKey, version: &VersionView) 
     key.suite() == KeySuite::Rsa && version.running.as_ref().is_some_and(|running| running.trigger == Trigger::Generate)
 }
 
+fn running(status: GenerationStatus) -> Option<RsaGeneration> {
+    if let GenerationStatus::Running(job) = status { Some(job) } else { None }
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "the form of a projection in a read by majority")]
+fn pending_size(status: GenerationStatus) -> Option<RsaSize> {
+    match status {
+        GenerationStatus::Running(RsaGeneration { size, .. }) | GenerationStatus::Staged(size) => Some(size),
+        GenerationStatus::Activated(_) | GenerationStatus::Other => None,
+    }
+}
+
 /// Refuses a size for a key of any suite but RSA.
 pub(super) fn check_has_size(suite: KeySuite) -> Result<(), Error> {
     if suite == KeySuite::Rsa {
@@ -408,7 +435,7 @@ pub(super) fn check_has_size(suite: KeySuite) -> Result<(), Error> {
 
 fn check_shape(plan: &RosterPlan) -> Result<(), Error> {
     let hint =
-        "2t-1 nodes generate an RSA key of threshold t, up to 4; a class that needs two thirds allows only 2 of 3";
+        "2t-1 nodes generate an RSA key with --threshold t, up to 4; a class that needs two thirds allows only 2 of 3";
     RsaSize::check_shape(plan.threshold, plan.roster.len()).map_err(|refusal| Error::from(refusal).with_hint(hint))
 }
 

@@ -14,6 +14,7 @@ use symbolon_protocol::events::question::{EventPage, Reader};
 use symbolon_protocol::id::{KeyId, KeyVersion};
 use symbolon_protocol::internal::import::Asked;
 use symbolon_protocol::internal::pki::{PkiCommand, PkiOperation};
+use symbolon_protocol::internal::rsa_generation::{GenerationStatus, staged_size};
 use symbolon_protocol::internal::{Query, is_known_at};
 use symbolon_protocol::readiness::ProblemView;
 use symbolon_protocol::request::{
@@ -25,6 +26,7 @@ use symbolon_protocol::state::view::{DoctorView, ExplainView, KeyView, MembersVi
 use symbolon_protocol::state::{
     Viewer, ceremonies, classes, controls, foresee, policies, principals, proposals, records, unknown_client, view,
 };
+use symbolon_protocol::table::StoreFault;
 use symbolon_protocol::wire::encode;
 
 use super::admission::{Admission, Admitted, Freshness, Read, marked_stale};
@@ -293,9 +295,7 @@ impl<P: Platform> Reads<P> {
             }
             &Command::Key(KeyCommand::ShowGeneration(version)) => {
                 let key = query.request.body().key.ok_or_else(wrong_call)?;
-                let job = self.attempts.rsa_generation(&key, version).or_stop(&self.cx)?;
-                let barrier = Box::pin(self.barriers.confirm_activation(&key, version)).await.or_stop(&self.cx)?;
-                Ok(encode(&(job, barrier)))
+                Ok(encode(&Box::pin(self.generation_status(&key, version)).await.or_stop(&self.cx)?))
             }
             Command::Key(KeyCommand::Attest { version, challenge }) => {
                 self.attest(&query.request.body().key.ok_or_else(wrong_call)?, *version, challenge).await
@@ -310,6 +310,18 @@ impl<P: Platform> Reads<P> {
             | Command::Session(SessionCommand::List { .. }) => self.list_from_tables(query).await,
             _ => Self::read_tables(&self.cx, &query),
         }
+    }
+
+    /// Looks at the stages in their order, so that a version which advances meanwhile is not missed.
+    async fn generation_status(&self, key: &KeyId, version: KeyVersion) -> Result<GenerationStatus, StoreFault> {
+        if let Some(job) = self.attempts.rsa_generation(key, version)? {
+            return Ok(GenerationStatus::Running(job));
+        }
+        if let Some(size) = staged_size(&self.cx.tables(), key, version)? {
+            return Ok(GenerationStatus::Staged(size));
+        }
+        let barrier = self.barriers.confirm_activation(key, version).await?;
+        Ok(barrier.map_or(GenerationStatus::Other, GenerationStatus::Activated))
     }
 
     async fn attest(&self, key: &KeyId, version: KeyVersion, challenge: &str) -> Result<Vec<u8>, Refusal> {

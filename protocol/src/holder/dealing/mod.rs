@@ -10,6 +10,8 @@ mod message;
 pub mod reconcile;
 pub(crate) mod rsa;
 #[cfg(test)]
+mod testing;
+#[cfg(test)]
 crate::crypto::group::testing::for_each_group!(tests);
 #[cfg(false)] // for rustfmt, which does not expand macros
 mod tests;

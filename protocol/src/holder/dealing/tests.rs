@@ -7,7 +7,6 @@ use rand_core::SeedableRng as _;
 
 use super::G;
 use crate::api::peer::WorkCall;
-use crate::base::error::ErrorCode;
 use crate::base::id::{ClusterId, Digest, Name, OperationId, Threshold};
 use crate::base::limits;
 use crate::base::table::{Overlay, write_to};
@@ -18,6 +17,7 @@ use crate::format::schema::{private, replicated};
 use crate::format::v1::genesis::{Member, MemberRole};
 use crate::holder::dealing::attempt::own_votes;
 use crate::holder::dealing::message::EARLY_PER_PEER;
+use crate::holder::dealing::testing::Node;
 use crate::holder::dealing::*;
 use crate::model::lifecycle::KeyState;
 use crate::model::purpose::KeyPurpose;
@@ -26,32 +26,6 @@ use crate::sharing::generate::{Base, Ceremony, FaultKind};
 use crate::sharing::redistribute::{Dealings, SubshareMessage};
 use crate::state::records::{AttemptRecord, Moved, OperationRecord, ReadyRecord, Trigger, VersionRecord};
 use crate::testing::{self, node};
-
-struct Node {
-    me: NodeId,
-    identity: Identity,
-    state: BTreeMap<Vec<u8>, Vec<u8>>,
-    private: BTreeMap<Vec<u8>, Vec<u8>>,
-}
-
-impl Host for Node {
-    fn me(&self) -> NodeId {
-        self.me
-    }
-    fn identity(&self) -> &Identity {
-        &self.identity
-    }
-    fn state(&self) -> impl Tables {
-        Overlay::new(&self.state)
-    }
-    fn private(&self) -> impl Tables {
-        Overlay::new(&self.private)
-    }
-    fn share(&self, core: &CertificateCore) -> Result<ShareSecret, Refusal> {
-        let share = self.private.get(&ShareId::of(core).record_key()).and_then(|share| share.first_chunk());
-        share.map(ShareSecret::new).ok_or_else(|| Refusal::new(ErrorCode::StorageFailed, "no share"))
-    }
-}
 
 fn cluster() -> BTreeMap<NodeId, Node> {
     let member = |node| {

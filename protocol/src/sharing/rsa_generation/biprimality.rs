@@ -1,11 +1,11 @@
 //! Steps 5 and 6: Boneh and Franklin's test. If N is a product of two primes that are 3 modulo 4, then g^(φ/4) = ±1 for
 //! every g of Jacobi symbol 1. Otherwise that fails for at least half of them.
 
-use crypto_bigint::{BoxedUint, Odd, U4096};
+use crypto_bigint::BoxedUint;
 
 use super::candidates::{Candidates, Product};
-use super::{Fault, Label, Secret, Terms, byte_length, draw, sum};
-use crate::crypto::rsa::{Element, Modulus, RsaError};
+use super::{Fault, Label, Secret, Terms, byte_length, draw, jacobi, sum};
+use crate::crypto::rsa::{Element, Modulus};
 use crate::sharing::replicated::{Seed, split};
 
 /// The trials that a modulus must pass after the filter.
@@ -52,13 +52,10 @@ impl Tested {
     fn base(&self, terms: &Terms, trial: u32) -> Result<Element, Fault> {
         let parts = [terms.session.as_bytes(), self.modulus.as_bytes(), &trial.to_be_bytes()];
         let seed = Seed::hash("symbolon/rsa-generation/base/v1", &parts);
-        let modulus = Odd::new(widen(self.modulus.as_bytes())).into_option().ok_or(RsaError::EvenModulus)?;
         // At least a quarter of the draws is below N and has the symbol 1.
-        let mut draws = (0..1_024).map(|counter| draw(&seed, Label::Base, counter, terms.bits).to_be_bytes());
-        let base = draws.find(|base| {
-            **base < *self.modulus.as_bytes() && widen(base).jacobi_symbol_vartime(&modulus).is_one().to_bool()
-        });
-        Ok(self.modulus.decode(&base.ok_or(Fault::NotBiprime)?)?)
+        let mut draws = (0..1_024).map(|counter| draw(&seed, Label::Base, counter, terms.bits));
+        let base = draws.find(|base| **base < self.number && jacobi::is_one((**base).clone(), self.number.clone()));
+        Ok(self.modulus.decode(&base.ok_or(Fault::NotBiprime)?.to_be_bytes())?)
     }
 
     /// The encoded power of `base` for a sum of some `u_T`.
@@ -135,9 +132,4 @@ pub(super) fn first_to_pass(terms: &Terms, batch: Vec<Tested>, messages: &[&[u8]
         let parties = tested.filter_parties(terms).into_iter();
         tested.passes(&Vec::from_iter(parties.filter_map(|party| unread.get_mut(usize::from(party))?.next())))
     }))
-}
-
-/// A big-endian number as a fixed-width one, which has a Jacobi symbol.
-fn widen(bytes: &[u8]) -> U4096 {
-    U4096::from_be_slice(&[&vec![0; U4096::BYTES.saturating_sub(bytes.len())], bytes].concat())
 }

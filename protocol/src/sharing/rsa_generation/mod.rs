@@ -7,6 +7,7 @@
 mod biprimality;
 mod candidates;
 mod exponent;
+mod jacobi;
 pub(crate) mod party;
 mod sieve;
 #[cfg(test)]

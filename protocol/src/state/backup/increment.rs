@@ -171,15 +171,16 @@ impl Format {
             return Ok(Err(Refusal::new(ErrorCode::WrongState, message)));
         }
         if self < Self::Third && includes_generated_rsa(tables)? {
-            let message = "backups include a generated RSA key, which this format of backups cannot hold: use the \
-                           newest format and release";
+            let message = "backups include an RSA key that has a generated version or a rotation interval, which this \
+                           format of backups cannot hold: use the newest format and release";
             return Ok(Err(Refusal::new(ErrorCode::WrongState, message)));
         }
         if self < Self::Second { steps::admit_released_format(tables) } else { Ok(Ok(())) }
     }
 }
 
-/// Whether a key that is included in backups, or soon will be, has or is due to get a generated RSA version.
+/// Whether a key that is included in backups, or soon will be, has a generated RSA version, or rotates to one by
+/// itself.
 fn includes_generated_rsa(tables: &impl Tables) -> Result<bool, StoreFault> {
     let is_generated = |version: &VersionRecord| {
         version.state != KeyState::Destroyed && version.core().is_some_and(CertificateCore::needs_third_format)

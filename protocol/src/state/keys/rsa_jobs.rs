@@ -9,6 +9,7 @@ mod tests;
 use std::fmt;
 
 use super::degraded::Placement;
+use super::staging;
 use crate::base::error::ErrorCode;
 use crate::base::id::{KeyId, KeyVersion, Name, NodeId, OperationId, Threshold};
 use crate::base::limits;
@@ -226,4 +227,18 @@ pub fn generation(tables: &impl Tables, key: &KeyId, version: KeyVersion) -> Res
         attempt: record.attempt,
         progress: None,
     }))
+}
+
+/// The size of a version that was generated, and is staged until a backup holds it.
+///
+/// # Errors
+/// [`StoreFault`] when the store cannot be read.
+pub fn staged_size(tables: &impl Tables, key: &KeyId, version: KeyVersion) -> Result<Option<RsaSize>, StoreFault> {
+    if staging::version(tables, key)? != Some(version) {
+        return Ok(None);
+    }
+    let staged: Option<VersionRecord> = read(tables, &schema::version(key, version))?;
+    let generated =
+        staged.as_ref().and_then(VersionRecord::core).filter(|core| core.rsa_generation_threshold().is_some());
+    Ok(generated.and_then(|core| core.verifying_key()?.rsa_bits()).map(RsaSize::at_least))
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use symbolon_client::{Client, KeyOrigin, RsaGeneration, VerifiedKey};
+use symbolon_client::{Client, KeyOrigin, VerifiedKey};
 use symbolon_protocol::id::{KeyVersion, NodeId};
 use symbolon_protocol::state::controls::ControlsView;
 use symbolon_protocol::state::records::{ShareSet, Trigger};
@@ -15,7 +15,7 @@ use super::shares::{Ended, Operation, Shares};
 use crate::cli::common::json::Enforcement;
 use crate::cli::common::names::node_names;
 use crate::cli::common::parse::rfc3339;
-use crate::cli::keys::generation::expected_ms;
+use crate::cli::keys::generation::{Generating, expected_ms};
 
 /// `key show`, and each item of `key list`.
 #[derive(Debug, Serialize)]
@@ -66,7 +66,7 @@ struct Version {
     holders: Vec<String>,
     /// Whether its certificate is complete and was checked; only then there is a public key.
     certified: bool,
-    /// `generated` or `imported`.
+    /// `generated` or `imported`. An RSA version that failed, or in lists one that is pending, has the key's origin.
     origin: &'static str,
     /// The threshold at which an RSA key was generated; absent for others.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -152,11 +152,11 @@ impl Key {
         Self { earlier_signing, ..self }
     }
 
-    pub(crate) fn with_generation(mut self, client: &Client, pending: Option<&(KeyVersion, RsaGeneration)>) -> Self {
-        let Some((number, job)) = pending else { return self };
+    pub(crate) fn with_generation(mut self, client: &Client, pending: Option<&Generating>) -> Self {
+        let Some(Generating { version: number, job }) = pending else { return self };
         for version in self.versions.iter_mut().filter(|version| version.version == number.get()) {
             version.origin = KeyOrigin::Generated.name();
-            version.generation = Some(Generation {
+            version.generation = job.as_ref().map(|job| Generation {
                 bits: job.size.bits(),
                 threshold: job.threshold.get(),
                 generators: node_names(client, &job.generators),

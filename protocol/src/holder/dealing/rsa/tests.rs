@@ -7,14 +7,13 @@ use rand_core::{RngCore as _, SeedableRng as _};
 
 use super::*;
 use crate::api::peer::PeerCall;
-use crate::base::error::{ErrorCode, Refusal};
-use crate::base::identity::Identity;
-use crate::base::table::{Overlay, Tables};
+use crate::base::table::Overlay;
 use crate::base::wire::decode;
 use crate::crypto::group::Ed25519;
 use crate::crypto::group::testing::{generation, identity, key_of, nodes, release};
 use crate::crypto::hash::hash32;
 use crate::format::schema::replicated;
+use crate::holder::dealing::testing::Node;
 use crate::holder::dealing::{Attempt, Input, Message};
 use crate::model::suite::KeySuite;
 use crate::state::keys::rsa_jobs::{Account, Job};
@@ -28,31 +27,6 @@ const SECOND_BATCH: u32 = 12;
 
 fn entropy(me: u16) -> ChaCha20Rng {
     ChaCha20Rng::seed_from_u64(me.into())
-}
-
-struct Node {
-    me: NodeId,
-    identity: Identity,
-    state: BTreeMap<Vec<u8>, Vec<u8>>,
-    private: BTreeMap<Vec<u8>, Vec<u8>>,
-}
-
-impl Host for Node {
-    fn me(&self) -> NodeId {
-        self.me
-    }
-    fn identity(&self) -> &Identity {
-        &self.identity
-    }
-    fn state(&self) -> impl Tables {
-        Overlay::new(&self.state)
-    }
-    fn private(&self) -> impl Tables {
-        Overlay::new(&self.private)
-    }
-    fn share(&self, _: &CertificateCore) -> Result<ShareSecret, Refusal> {
-        Err(Refusal::new(ErrorCode::StorageFailed, "no share"))
-    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,6 +1,6 @@
 //! The sizes and thresholds at which the cluster generates RSA keys (`docs/spec/rsa-generation.md`).
 
-use crate::base::error::{ErrorCode, Refusal};
+use crate::base::error::{Detail, ErrorCode, Refusal};
 use crate::base::id::Threshold;
 
 /// The size of an RSA key that the cluster generates.
@@ -61,6 +61,9 @@ impl RsaSize {
         }
     }
 
+    /// The detail of a refusal by [`RsaSize::check_shape`] that has the highest threshold for the roster, if there is one.
+    pub const HIGHEST_THRESHOLD: &str = "highest_threshold";
+
     /// The number of nodes that generate a key of this threshold: 2t-1.
     #[must_use]
     pub fn generators(threshold: Threshold) -> usize {
@@ -81,10 +84,12 @@ impl RsaSize {
         } else {
             return Ok(());
         };
-        let alternative = match highest {
-            2.. => format!("give --threshold {highest}, and raise it afterwards with `symbolon key reshare`"),
-            _ => "add a node, or use another suite".to_owned(),
-        };
-        Err(Refusal::new(ErrorCode::InvalidArgument, format!("{cause}: {alternative}")))
+        if highest < 2 {
+            return Err(Refusal::new(ErrorCode::InvalidArgument, format!("{cause}: add a node, or use another suite")));
+        }
+        let message =
+            format!("{cause}: generate it with threshold {highest}, and raise that with `symbolon key reshare`");
+        Err(Refusal::new(ErrorCode::InvalidArgument, message)
+            .with(Self::HIGHEST_THRESHOLD, Detail::Number(highest as u64)))
     }
 }

@@ -527,8 +527,8 @@ fn a_shape_that_cannot_generate_is_refused_with_the_alternative() {
     let mut cluster = Cluster::new();
     for (plan, advice) in [
         (plan(2, 2), "takes 3 nodes, and the roster has 2: add a node"),
-        (plan(3, 4), "takes 5 nodes, and the roster has 4: give --threshold 2"),
-        (plan(5, 7), "at most 4, and not 5: give --threshold 4"),
+        (plan(3, 4), "takes 5 nodes, and the roster has 4: generate it with threshold 2"),
+        (plan(5, 7), "at most 4, and not 5: generate it with threshold 4"),
     ] {
         let refusal = cluster.begin(ROOT, creation(create_key("new", plan.clone()))).unwrap_err();
         assert!(refusal.code == ErrorCode::InvalidArgument && refusal.message.contains(advice), "{refusal}");
@@ -577,10 +577,24 @@ fn only_the_third_format_of_backups_holds_a_generated_version() {
     let id = cluster.import("ca", 2048);
     let included = Inclusion { from_ms: Some(0), ..Inclusion::default() };
     cluster.world.tables.insert(schema::inclusion(&id), encode(&included));
+    cluster.ask(ROOT, Some(id), rotating()).unwrap();
+    assert_eq!(admitted(&cluster), [false, false, true]);
+    cluster.ask(ROOT, Some(id), Action::SetKeyPolicy { policy: KeyPolicy::default() }).unwrap();
     cluster.ask(ROOT, Some(id), rotation()).unwrap();
     assert_eq!(admitted(&cluster), [true; 3]);
     cluster.finish(id);
     assert_eq!(admitted(&cluster), [false, false, true]);
+}
+
+#[test]
+fn a_staged_version_has_a_size_only_if_it_was_generated() {
+    let mut cluster = Cluster::new();
+    let keys = [(cluster.generate("generated"), Some(SIZE)), (cluster.import("imported", 2048), None)];
+    for (id, size) in keys {
+        assert_eq!(staged_size(&cluster.world.tables, &id, FIRST), Ok(None));
+        cluster.world.tables.insert(schema::staged(&id), encode(&FIRST));
+        assert_eq!(staged_size(&cluster.world.tables, &id, FIRST), Ok(size));
+    }
 }
 
 /// The codes are those of release 0.4.0, because the history records them.
