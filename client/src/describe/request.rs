@@ -5,17 +5,17 @@
 use symbolon_files::escape;
 use symbolon_protocol::evaluate::Operation;
 use symbolon_protocol::genesis::{Member, MemberRole};
-use symbolon_protocol::id::{Name, NodeId};
+use symbolon_protocol::id::{KeyId, Name, NodeId};
 use symbolon_protocol::internal::approval::{ApprovalCommand, Replacement};
 use symbolon_protocol::internal::delegation::{AclPolicy, Delegation, DelegationCommand, Record};
 use symbolon_protocol::limits;
 use symbolon_protocol::purpose::KeyPurpose;
 use symbolon_protocol::request::{
-    Action, AsCommand as _, Command, CredentialKind, ImportCommand, KeyCeremony, KeyCommand, KeyPolicy, MessageDigest,
-    Participant, Planned, RequestBody, RosterPlan, VersionSelector,
+    Action, AsCommand as _, Command, CredentialKind, DeletionRules, ImportCommand, KeyCeremony, KeyCommand, KeyPolicy,
+    MessageDigest, Participant, Planned, RequestBody, RosterPlan, VersionSelector,
 };
 use symbolon_protocol::state::degraded;
-use symbolon_protocol::suite::KeySuite;
+use symbolon_protocol::suite::{KeySuite, RsaSize, VerifyingKey};
 
 use super::names::{fingerprints, names, node_names};
 use super::time::{format_duration, rfc3339};
@@ -39,25 +39,7 @@ pub(super) fn describe_request(client: &Client, body: &RequestBody<Command>, key
         let about = body.key.map(|_| format!(" ({what})")).unwrap_or_default();
         format!("{}{about}: {}", body.action.name(), body.action.arguments()).replacen(": \n", ":\n", 1)
     });
-    if let Command::Import(ImportCommand::Begin { public_key, .. } | ImportCommand::Rotate { public_key, .. }) =
-        &body.action
-    {
-        let (fingerprint, _) = fingerprints(public_key);
-        text.push_str(&format!(
-            "\nimported, not generated: the requester has the whole private key\nfingerprint {fingerprint}"
-        ));
-    }
-    if let Command::Key(KeyCommand::CreateWithRules { rules, no_backup, .. })
-    | Command::Import(ImportCommand::Begin { rules, no_backup, .. }) = &body.action
-    {
-        text.push_str(&format!("\n{}", data::deletion_rules(Some(rules.locked), Some(rules.min_wait_ms))));
-        text.push_str(if *no_backup { "\nexcluded from backups" } else { "" });
-    }
-    if let Command::Key(KeyCommand::CreateWithRules { post_quantum: true, .. } | KeyCommand::RotatePostQuantum(_)) =
-        &body.action
-    {
-        text.push_str("\npost-quantum, like every later version");
-    }
+    text.extend(key_options(&body.action).iter().map(|line| format!("\n{line}")));
     for MessageDigest { length, digest } in &body.messages {
         match &body.action {
             Command::Evaluate(command) if matches!(command.operation(), Operation::Decrypt | Operation::Agree) => {
@@ -82,6 +64,51 @@ pub(super) fn describe_request(client: &Client, body: &RequestBody<Command>, key
         ));
     }
     text
+}
+
+/// The lines for what a command adds to the creation or rotation that it wraps. Each pattern names every field, so
+/// that a new one cannot go unshown.
+fn key_options(command: &Command) -> Vec<String> {
+    let post_quantum_line = || "post-quantum, like every later version".to_owned();
+    let size_line = |size: &RsaSize| vec![format!("{size} bits")];
+    match command {
+        Command::Import(ImportCommand::Begin { public_key, rules, no_backup, token: _, action: _ }) => {
+            [imported(public_key), new_key_rules(*rules, *no_backup, None)].concat()
+        }
+        Command::Import(ImportCommand::Rotate { public_key, token: _, action: _ }) => imported(public_key),
+        Command::Key(KeyCommand::CreateWithRules {
+            rules,
+            no_backup,
+            parent,
+            post_quantum,
+            purpose: _,
+            suite: _,
+            action: _,
+        }) => {
+            [new_key_rules(*rules, *no_backup, *parent), Vec::from_iter(post_quantum.then(post_quantum_line))].concat()
+        }
+        Command::Key(KeyCommand::CreateRsa { size, rules, no_backup, parent, action: _ }) => {
+            [size_line(size), new_key_rules(*rules, *no_backup, *parent)].concat()
+        }
+        Command::Key(KeyCommand::RotateRsa { size, action: _ }) => size_line(size),
+        Command::Key(KeyCommand::RotatePostQuantum(_)) => vec![post_quantum_line()],
+        _ => Vec::new(),
+    }
+}
+
+fn imported(public_key: &VerifyingKey) -> Vec<String> {
+    let (fingerprint, _) = fingerprints(public_key);
+    vec![
+        "imported, not generated: the requester has the whole private key".to_owned(),
+        format!("fingerprint {fingerprint}"),
+    ]
+}
+
+fn new_key_rules(rules: DeletionRules, no_backup: bool, parent: Option<KeyId>) -> Vec<String> {
+    let mut lines = vec![data::deletion_rules(Some(rules.locked), Some(rules.min_wait_ms))];
+    lines.extend(no_backup.then(|| "excluded from backups".to_owned()));
+    lines.extend(parent.map(|parent| format!("with the access of key {parent}")));
+    lines
 }
 
 fn replacement(client: &Client, Replacement { old, id, member, store, lost }: &Replacement) -> String {
