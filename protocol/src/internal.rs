@@ -128,6 +128,7 @@ pub mod rsa_generation {
     pub use crate::api::generation::GenerationStatus;
     pub use crate::holder::dealing::attempt::Workload;
     pub use crate::holder::dealing::rsa::RsaMessage;
+    pub use crate::model::suite::rsa::size::HIGHEST_THRESHOLD;
     pub use crate::sharing::rsa_generation::party::{Next, Outgoing, Party, Round};
     pub use crate::sharing::rsa_generation::{Fault, Generated, MESSAGE_BYTES, Terms};
     pub use crate::state::keys::rsa_jobs::{RsaGeneration, RsaProgress, generation, staged_size};

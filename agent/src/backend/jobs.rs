@@ -13,9 +13,9 @@ use symbolon_client::{
 use symbolon_protocol::error::{ErrorCode, NEEDS_APPROVALS};
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::identity::tagged_hash;
+use symbolon_protocol::internal::rsa_generation::HIGHEST_THRESHOLD;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::request::RosterPlan;
-use symbolon_protocol::suite::RsaSize;
 
 use super::cache::changing;
 use super::generation::{Generator, Prepared, Template};
@@ -58,6 +58,23 @@ pub(crate) enum Rotation {
     Awaited,
     /// It was there already, for an earlier call that could not wait.
     Earlier,
+}
+
+/// What the cluster's policies say about an action of the caller.
+enum Right {
+    Granted,
+    WithApprovals,
+    Denied(Error),
+}
+
+impl Right {
+    /// Refuses a caller that may not even propose the action.
+    fn check(&self) -> Result<(), Error> {
+        match self {
+            Self::Granted | Self::WithApprovals => Ok(()),
+            Self::Denied(refusal) => Err(refusal.clone()),
+        }
+    }
 }
 
 impl Generator {
@@ -117,50 +134,60 @@ impl Generator {
     pub(crate) async fn rotate_once(&self, name: &Name) -> Result<(Key, Rotation), Error> {
         let key = self.shown(name).await?;
         // Only a call that begins a job is checked by the cluster, which may then ask for approvals.
-        let right = match self.client.authorise("rotate key", name.as_str()).await {
-            Err(refusal) if refusal.details().contains_key(NEEDS_APPROVALS) => Ok(()),
-            answer => unless_denied(answer)?.map(drop),
-        };
+        let (rotation, labels) = tokio::try_join!(self.right("rotate key", name), self.right("set key policy", name))?;
+        // A caller that cannot change labels at once leaves no mark, and takes none. Its late repeat rotates again.
+        let may_mark = matches!(labels, Right::Granted);
         let is_rotated = key.current != KeyVersion::FIRST && !key.is_imported(key.current);
         let is_owed = |awaited: Awaited| is_rotated && awaited.version == key.current && awaited.is_recent();
-        if key.job.is_none() && self.awaited(name).await?.is_some_and(is_owed) {
-            right.clone()?;
+        if key.job.is_none() && may_mark && self.awaited(name).await?.is_some_and(is_owed) {
+            rotation.check()?;
             enforced(Some(&self.client.confirm_rotation(&key, key.current).await?))?;
-            // A caller without the right to labels cannot have left the mark, and gets a version of its own.
-            if unless_denied(self.hand_over(name).await)?.is_ok() {
-                return Ok((key, Rotation::Earlier));
-            }
+            self.hand_over(name).await?;
+            return Ok((key, Rotation::Earlier));
         }
-        // A caller may have the right to rotate, and none to labels. Its late repeat then rotates again.
-        let mark = async |version| unless_denied(self.mark(name, version).await).map(|marked| marked.is_ok());
+        // The mark precedes the job, in case this call is cut off. One that needs approvals begins none by itself.
         let next = key.view.latest().and_then(|latest| latest.number.next());
-        let expected = key.job.map(|job| job.version).or(next).filter(|_| right.is_ok());
-        let mut is_marked = match expected {
-            Some(version) => mark(version).await?,
-            None => false,
-        };
+        let marked = next.filter(|_| key.job.is_none() && may_mark && matches!(rotation, Right::Granted));
+        if let Some(version) = marked {
+            self.mark(name, version).await?;
+        }
         let version = match key.job {
-            Some(job) => right.map(|()| job.version)?,
+            Some(job) => rotation.check().map(|()| job.version)?,
             None => match self.begin_rotation(&key).await {
                 Ok(version) => version,
                 Err(error) => match self.shown(name).await?.job {
-                    Some(job) if error.code() == ErrorCode::OperationRunning => right.map(|()| job.version)?,
+                    Some(job) if error.code() == ErrorCode::OperationRunning => {
+                        rotation.check().map(|()| job.version)?
+                    }
                     // The mark would claim the version of whoever rotates next.
-                    None if is_marked && !error.may_take_effect() => return self.hand_over(name).await.and(Err(error)),
+                    None if marked.is_some() && !error.may_take_effect() => {
+                        return self.hand_over(name).await.and(Err(error));
+                    }
                     _ => return Err(error),
                 },
             },
         };
-        // The numbers leave a gap after a restore.
-        if expected != Some(version) {
-            is_marked = mark(version).await?;
+        // It has joined a job, or the numbers leave a gap after a restore.
+        if may_mark && marked != Some(version) {
+            self.mark(name, version).await?;
         }
         let key = self.finish(name, version).await?;
         enforced(Some(&self.client.confirm_rotation(&key, version).await?))?;
-        if is_marked {
+        if may_mark {
             self.hand_over(name).await?;
         }
         Ok((key, Rotation::Awaited))
+    }
+
+    async fn right(&self, action: &str, name: &Name) -> Result<Right, Error> {
+        match self.client.authorise(action, name.as_str()).await {
+            Ok(_) => Ok(Right::Granted),
+            Err(refusal) if refusal.details().contains_key(NEEDS_APPROVALS) => Ok(Right::WithApprovals),
+            Err(refusal) if matches!(refusal.code(), ErrorCode::PermissionDenied | ErrorCode::SecondFactorNeeded) => {
+                Ok(Right::Denied(refusal))
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Waits a while for a version. None if its job goes on.
@@ -253,17 +280,9 @@ impl Generator {
     }
 }
 
-/// Separates a refusal for lack of a right, which becomes the inner error, from other failures.
-fn unless_denied<T>(result: Result<T, Error>) -> Result<Result<T, Error>, Error> {
-    match result {
-        Err(error) if error.code() != ErrorCode::PermissionDenied => Err(error),
-        result => Ok(result),
-    }
-}
-
 /// Tells the agent's callers, who have no flags, how to set the lower threshold that a refusal asks for.
 fn advise(error: Error, advice: &str) -> Error {
-    if !error.details().contains_key(RsaSize::HIGHEST_THRESHOLD) {
+    if !error.details().contains_key(HIGHEST_THRESHOLD) {
         return error;
     }
     Error::new(error.code(), format!("{}; {advice}", error.message()))

@@ -14,6 +14,9 @@ use symbolon_protocol::request::VersionSelector;
 use symbolon_protocol::state::view::VersionView;
 use symbolon_protocol::suite::RsaSize;
 
+/// How often a key is read again because it has got another pending version.
+const SHOW_ATTEMPTS: usize = 4;
+
 /// A version number from a request.
 pub(crate) fn version(number: i64) -> Option<KeyVersion> {
     KeyVersion::new(u32::try_from(number).ok()?)
@@ -112,7 +115,8 @@ async fn show(client: &Client, name: &Name) -> Result<Option<VerifiedKey>, Error
 async fn show_with_job(client: &Client, name: &Name) -> Result<Option<(VerifiedKey, Option<Job>)>, Error> {
     let newest = |key: &VerifiedKey| (key.view.id, key.view.latest().map(|latest| latest.number));
     let mut without_job = None;
-    while let Some(key) = show(client, name).await? {
+    for _ in 0..SHOW_ATTEMPTS {
+        let Some(key) = show(client, name).await? else { return Ok(None) };
         // A version that is still pending after it had no job is being imported.
         if !may_have_job(&key) || without_job == Some(newest(&key)) {
             return Ok(Some((key, None)));
@@ -122,7 +126,7 @@ async fn show_with_job(client: &Client, name: &Name) -> Result<Option<(VerifiedK
         }
         without_job = Some(newest(&key));
     }
-    Ok(None)
+    Err(Error::new(ErrorCode::OperationRunning, format!("key `{name}` keeps getting new versions: repeat this call")))
 }
 
 /// A key that encrypts, signs or computes MACs. It has a current version, unless it [is

@@ -25,5 +25,7 @@ pub(crate) fn server_config(Tls { certificate, key }: &Tls) -> Result<ServerConf
         .with_safe_default_protocol_versions()
         .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, private))
         .inspect(|_| METRICS.set_certificate("listeners", validity))
-        .map_err(|error| unusable(format!("{} and {} do not match: {error}", show_path(certificate), show_path(key))))
+        .map_err(|error| {
+            unusable(format!("{} and {} cannot be used together: {error}", show_path(certificate), show_path(key)))
+        })
 }

@@ -30,11 +30,12 @@ use symbolon_protocol::history::Leaf;
 use symbolon_protocol::id::{ClusterId, Digest, KeyId, KeyVersion, Name, NodeId};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::internal::backup::staged_refusal;
+use symbolon_protocol::kind::KeyOrigin;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::limits::TICKET_BYTES;
 use symbolon_protocol::membership::{Followed, JoinTicket, Link as SignedLink, Membership};
 use symbolon_protocol::state::view::{KeyView, VersionView};
-use symbolon_protocol::suite::VerifyingKey;
+use symbolon_protocol::suite::{KeySuite, VerifyingKey};
 use symbolon_rpc::v1;
 
 pub(crate) use self::key::not_ed25519;
@@ -234,8 +235,22 @@ impl Trust {
             if let Some(staged) = versions.find(|one| one.state == KeyState::Pending && one.running.is_none()) {
                 return Err(staged_refusal(&key.view.name, staged.number));
             }
-            let message =
-                format!("no version of key `{}` is certified yet: there is nothing to use or change", key.view.name);
+            let name = &key.view.name;
+            let message = match key.view.latest().map(|latest| latest.state) {
+                Some(KeyState::Failed) => format!(
+                    "key `{name}` has no shares, because its creation failed or was cancelled: there is nothing to use, \
+                     change or delete, and a new key may take the name"
+                ),
+                Some(KeyState::Pending)
+                    if key.suite() == KeySuite::Rsa && key.view.id.origin() == KeyOrigin::Generated =>
+                {
+                    format!(
+                        "key `{name}` is being generated: `symbolon key wait {name}` waits for it, and `symbolon key \
+                         cancel {name}` cancels it"
+                    )
+                }
+                _ => format!("no version of key `{name}` is certified yet: there is nothing to use or change"),
+            };
             return Err(Refusal::new(ErrorCode::WrongState, message));
         }
         Ok(key.view.id)

@@ -129,7 +129,7 @@ TWO_IDENTITIES = "[[client]]\ntoken_file = 'token'\n[[client]]\nidentity = 'othe
         (
             "--vault 127.0.0.1:0 --token-file token",
             "[tls]\ncertificate = 'tls.crt'\nkey = 'second/tls.key'",
-            "do not match",
+            "cannot be used together",
         ),
     ],
 )

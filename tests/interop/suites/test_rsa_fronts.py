@@ -189,13 +189,14 @@ class TestWhileTheJobRuns:
         with Agent(cluster, tmp_path, cluster.identity("only-signs", ("signer", "*"))) as signer:
             Api(signer.vault, signer.token).refuses(403, "", "/transit/keys/old/rotate")
 
-    def test_a_rotation_that_was_approved_is_joined(self, cluster, tmp_path, name):
+    @pytest.mark.parametrize("actions", ['Action::"rotate key"', 'Action::"rotate key", Action::"set key policy"'])
+    def test_a_rotation_that_was_approved_is_joined(self, cluster, tmp_path, name, actions):
         RsaKey(cluster, name)
         approver = cluster.identity(f"{name}-approver", ("auditor", "*"))
         cluster.cli("group", "add", name, f"{name}-approver")
-        rule = f'forbid (principal, action == Action::"rotate key", resource == Key::"{name}");'
+        rule = f'forbid (principal, action in [{actions}], resource == Key::"{name}");'
         cluster.cli("policy", "put", name, "-", input=f'@approval("1 of {name}") {rule}')
-        config = written(tmp_path / "agent.toml", "timeout_seconds = 3\n")
+        config = written(tmp_path / "agent.toml", "timeout_seconds = 2\n")
         with Agent(cluster, tmp_path / "agent", args=["--config", config]) as served:
             refused = Api(served.vault, served.token).call("POST", f"/transit/keys/{name}/rotate")
         assert refused.status_code == 403 and states(cluster, name) == {name: ["active"]}
@@ -203,6 +204,7 @@ class TestWhileTheJobRuns:
         with Agent(cluster, tmp_path / "restarted", args=["--config", config]) as served:
             assert_goes_on(Api(served.vault, served.token).call("POST", f"/transit/keys/{name}/rotate"))
         assert states(cluster, name) == {name: ["active", "pending"]}
+        assert "agent.awaited" not in cluster.cli("approval", "list")
         cancel_all(cluster, name)
 
     def test_a_token_that_may_only_create_begins_no_job(self, cluster, tmp_path, name):
@@ -496,3 +498,14 @@ def test_each_finished_call_of_a_ca_gets_a_key_of_its_own(cluster, vault, name):
     assert made[0]["key_id"] != made[1]["key_id"]
     ssh = vault.enable("ssh", f"{name}-ssh")
     assert repeat(ssh, "config/ca", key_bits=2048)["data"]["public_key"].startswith("ssh-rsa ")
+
+
+@pytest.mark.long
+def test_a_first_version_that_no_call_has_returned_is_not_taken_for_a_rotation(cluster, agent, vault, tmp_path):
+    known = states(cluster, "hsm/").keys()
+    command = pkcs11_command("--keypairgen", "--key-type", "rsa:2048", "--label", "left")
+    with Process(command, tmp_path / "log", pkcs11_env(agent)) as program:
+        [key] = program.wait_for("its job", lambda: states(cluster, "hsm/").keys() - known)
+    finish(cluster, key)
+    rotated = repeat(vault.enable("transit", "hsm"), f"keys/{key.removeprefix('hsm/')}/rotate")
+    assert rotated["data"]["latest_version"] == 2

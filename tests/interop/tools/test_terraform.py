@@ -317,7 +317,7 @@ def test_the_aws_provider_with_an_rsa_key(agent, apply, cluster):
 
 
 def test_the_vault_provider_with_rsa_keys(agent, apply, cluster):
-    terraform = apply(VAULT_RSA, {"VAULT_ADDR": agent.vault, "VAULT_TOKEN": agent.token})
+    terraform = apply(VAULT_RSA, {"VAULT_ADDR": agent.vault, "VAULT_TOKEN": agent.token, "VAULT_CLIENT_TIMEOUT": "9m"})
     keys = [key for key in cluster.json("key", "list")["keys"] if key["name"].startswith("terraform-rsa/")]
     assert [[version["generation_threshold"] for version in key["versions"]] for key in keys] == [[2]] * 3
     terraform("destroy", "-auto-approve")

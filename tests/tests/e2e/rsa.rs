@@ -234,6 +234,7 @@ fn a_generation_that_cannot_work_is_refused_before_it_begins() {
         ("--suite rsa --roster node1,node2", "add a node"),
         ("--suite rsa --bits 1024", "2048, 3072 or 4096"),
         ("--suite rsa --allow-degraded", "never generated degraded"),
+        ("--suite rsa-2048", "the suite is `rsa`"),
         ("--bits 2048", "only to keys of suite rsa"),
         ("--no-wait", "only to keys of suite rsa"),
     ] {
@@ -268,11 +269,17 @@ fn a_job_is_left_resumed_and_cancelled() {
         kill $!; wait $! || grep 'symbolon key cancel new' notes");
     assert_eq!(sh.ok("symbolon key show new -o json").json()["versions"][0]["generation"]["bits"], 2048);
 
+    sh.fails(5, "`symbolon key cancel new` cancels it", "symbolon key delete new --confirm new");
+    sh.ok("symbolon key import a a.pem --threshold 2; symbolon key rotate a --no-wait")
+        .says("once the new version is active");
+    sh.ok("symbolon status").prints("key a version 2, generate 2048 bits (queued");
+    assert!(!sh.run("symbolon doctor --production").text().contains("ahead1"));
     sh.ok("symbolon client changes admin").prints("symbolon key cancel new");
 
     assert_eq!(sh.ok("symbolon key cancel new -o json").json()["state"], "failed");
     assert!(sh.run("symbolon key wait new").stderr.contains("it was cancelled"));
     sh.fails(5, "no RSA version", "symbolon key cancel new");
+    sh.fails(5, "a new key may take the name", "symbolon key delete new --confirm new");
     assert_ne!(sh.ok(&format!("{create} --no-wait -o json")).json()["key_id"], first["key_id"]);
 }
 
@@ -342,6 +349,25 @@ fn an_approver_of_a_rotation_sees_the_fingerprint() {
     sh.fails(5, "no RSA version", "symbolon key cancel a");
     sh.ok("symbolon key rotate a --import b.pem");
     sh.ok(&signs_like("a", "b.pem"));
+}
+
+#[test]
+fn an_approver_of_a_generation_sees_the_size_and_the_rules() {
+    let cluster = Cluster::start(3);
+    let sh = shell(&cluster);
+    sh.ok(r#"symbolon key import a a.pem
+        symbolon identity new --file ann; symbolon client add ann --public-key ann.pub --role auditor --key '*'
+        symbolon group add custodians ann
+        actions='[Action::"create key", Action::"rotate key"]'
+        echo "@approval(\"1 of custodians\") forbid (principal, action in $actions, resource);" | symbolon policy put p -"#);
+    let shown = |command: &str| {
+        let proposal = sh.run(&format!("{command} -o json")).exits(5).error()["details"]["proposal"].clone();
+        sh.ok(&format!("symbolon --identity ann approval show {}", proposal.as_str().unwrap()))
+    };
+    shown("symbolon key rotate a --bits 3072").prints("3072 bits");
+    shown("symbolon key create b --suite rsa --bits 2048 --no-backup")
+        .prints("2048 bits")
+        .prints("excluded from backups");
 }
 
 /// Prints the share in the file `share` plus e·d - 1, then plus half of that, and so on while it is even.

@@ -58,7 +58,7 @@ pub(super) fn material_id(key: &Key, version: KeyVersion) -> String {
 fn kind(key: &Key) -> Value {
     let (spec, field) = match key.purpose() {
         KeyPurpose::Sign if let Some(bits) = key.rsa_bits(key.current) => (format!("RSA_{bits}"), "SigningAlgorithms"),
-        // The size of a staged key is not known.
+        // A key whose generation has just failed has no size.
         KeyPurpose::Sign if key.algorithm == SigningAlgorithm::Rsa => {
             return json!({"KeyUsage": usage(key), "SigningAlgorithms": algorithms(key)});
         }

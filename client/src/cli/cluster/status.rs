@@ -4,8 +4,12 @@ use std::time::{Duration, Instant};
 
 use symbolon_client::{Client, Health};
 use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::limits::PAGE_ITEMS;
 use symbolon_protocol::readiness::Impact;
+use symbolon_protocol::state::records::Trigger;
+use symbolon_protocol::state::view::OperationView;
 
 use super::json;
 use crate::cli::backup::coverage;
@@ -33,7 +37,9 @@ pub(crate) async fn run(context: &Context) -> Done {
         if works || started.elapsed() >= GRACE.min(client.deadline()) {
             // That read takes a majority, which a node that is not ready may lack.
             let backup = if works && status.state_version > 1 { coverage::summary(&client).await } else { None };
-            show(&context.out, &client, &health, backup).await?;
+            let rotations =
+                if works && !context.out.is_json() { rotations(&client, &health).await } else { Vec::new() };
+            show(&context.out, &client, &health, backup, &rotations).await?;
             return if works && !health.has_stopped_keys {
                 Ok(())
             } else {
@@ -44,7 +50,24 @@ pub(crate) async fn run(context: &Context) -> Done {
     }
 }
 
-async fn show(out: &Out, client: &Client, health: &Health, backup: Option<Summary>) -> Done {
+/// The generations of next versions, which a node's status leaves out because it describes the current ones.
+async fn rotations(client: &Client, health: &Health) -> Vec<OperationView> {
+    let is_shown = |operation: &OperationView| {
+        health.status.keys.iter().any(|key| key.running.as_ref().is_some_and(|shown| shown.id == operation.id))
+    };
+    let page = client.list_operations(&[], PAGE_ITEMS).await;
+    let mut operations = page.map(|page| page.operations).unwrap_or_default();
+    operations.retain(|one| one.trigger == Trigger::Generate && one.version > KeyVersion::FIRST && !is_shown(one));
+    operations
+}
+
+async fn show(
+    out: &Out,
+    client: &Client,
+    health: &Health,
+    backup: Option<Summary>,
+    rotations: &[OperationView],
+) -> Done {
     let Health { status, problems, .. } = health;
     let document = json::Status::new(client, health);
     if out.is_json() {
@@ -103,7 +126,7 @@ async fn show(out: &Out, client: &Client, health: &Health, backup: Option<Summar
             out.line(&more)?;
         }
     }
-    let running = status.keys.iter().filter_map(|key| key.running.as_ref());
+    let running = status.keys.iter().filter_map(|key| key.running.as_ref()).chain(rotations);
     for (number, (running, why)) in running.clone().zip(operation::causes(client, running).await).enumerate() {
         if number == 0 {
             out.line("")?;

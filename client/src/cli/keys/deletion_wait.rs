@@ -95,6 +95,9 @@ async fn examine(client: &Client, key: &VerifiedKey, wait_ms: u64) -> Result<Ste
     if key.view.versions.iter().all(|version| is_gone(version.state)) {
         return Ok(Step::Skipped("it is deleted, or was never generated".to_owned()));
     }
+    if key.view.current.is_none() {
+        return Ok(Step::Skipped("its first version is not finished".to_owned()));
+    }
     Ok(match own_wait_ms(client, key).await? {
         own_ms if own_ms < wait_ms => Step::Pending,
         own_ms => Step::Skipped(format!("it already waits {}", parse::format_duration(own_ms))),

@@ -153,11 +153,26 @@ pub(crate) async fn warn_of_rotated_authority(context: &Context, client: &Client
     }
 }
 
+/// As [`warn_of_rotated_authority`], for a rotation whose new version is still being generated.
+pub(crate) async fn warn_of_queued_rotation(context: &Context, client: &Client, key: &VerifiedKey) {
+    let Some((authority, before)) = Authority::of(client, key).await.zip(key.view.current) else { return };
+    match authority.earlier.rule {
+        Some(rule) => warn_of_early_expiry(context, key, key.view.policy.grace_ms, rule.duration_ms),
+        None => authority.warn(
+            context,
+            &format!(
+                "version {before} stops signing CRLs once the new version is active; before that, run {}",
+                advice(key)
+            ),
+        ),
+    }
+}
+
 /// Says, while there is still time, that a rotation would end a CA's revocation lists.
 pub(crate) async fn note_missing_rule(context: &Context, client: &Client, key: &VerifiedKey) {
     if client.earlier_versions(key).await.is_ok_and(|earlier| earlier.rule.is_none()) {
         context.out.note(&format!(
-            "before you rotate this CA's key, run {}, or it cannot revoke earlier certificates",
+            "before you rotate this CA's key, run {}, or the CA can no longer revoke its earlier certificates",
             advice(key)
         ));
     }

@@ -22,15 +22,15 @@ use crate::cli::common::{enforcement, parse};
 const LOOK: Duration = Duration::from_secs(1);
 /// The pause between two lines of a log, unless the job reaches another stage.
 const LOG_INTERVAL: Duration = Duration::from_secs(20);
+/// A search that tries no candidate for this long is probably waiting for a node.
+const STALL: Duration = Duration::from_secs(15);
 /// A rate that was measured over less than this says little, in milliseconds.
 const SHORTEST_MEASUREMENT_MS: u64 = 2_000;
 
 /// The options of `key create` and `key rotate` for RSA keys.
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub(crate) struct RsaOptions {
-    /// Size of an RSA key: 2048, 3072 or 4096 [default for new keys: 3072]
-    ///
-    /// By default, a rotation keeps the size of the current version.
+    /// Size of an RSA key: 2048, 3072 or 4096 [default: 3072; a rotation keeps the size]
     #[arg(long, value_name = "N", value_parser = parse::rsa_size)]
     pub(super) bits: Option<RsaSize>,
     /// Return as soon as the generation of an RSA key is queued
@@ -49,7 +49,10 @@ impl RsaOptions {
             Self { no_wait: true, .. } => "--no-wait",
             Self { .. } => return Ok(()),
         };
-        usage(format!("{flag} applies only to keys of suite rsa"), &format!("leave {flag} out"))
+        usage(
+            format!("{flag} applies only to keys of suite rsa"),
+            &format!("leave {flag} out, or create a key with --suite rsa"),
+        )
     }
 }
 
@@ -213,6 +216,7 @@ pub(crate) async fn with_progress<T>(
 async fn show_progress<T>(context: &Context, client: &Client, name: &Name) -> T {
     let mut spinner: Option<ProgressBar> = None;
     let mut logged = None;
+    let mut advance = Advance::default();
     loop {
         tokio::time::sleep(LOOK).await;
         let Ok(found) = client.pending_rsa_version(name).await else { continue };
@@ -222,16 +226,38 @@ async fn show_progress<T>(context: &Context, client: &Client, name: &Name) -> T 
         };
         if spinner.is_none() && logged.is_none() {
             context.out.note(&format!("generating key `{name}`: {}", terms(client, &job)));
-            context.out.note("that is a random search, so its time varies: one in 20 takes three times the estimate");
+            context.out.note(
+                "that is a random search: the estimate does not count down, and one in 20 takes three times as long",
+            );
         }
-        let text = format!("key `{name}`: {}", describe(&job));
-        let stage = (job.ahead.len(), job.attempt, job.progress.is_some_and(|progress| progress.is_found));
+        let is_stalled = advance.is_stalled(searched(&job), Instant::now());
+        let advice =
+            if is_stalled { "; it does not advance, and `symbolon status` shows if a node is down" } else { "" };
+        let text = format!("key `{name}`: {}{advice}", describe(&job));
+        let stage = (job.ahead.len(), job.attempt, job.progress.is_some_and(|progress| progress.is_found), is_stalled);
         if stderr().is_terminal() {
             spinner.get_or_insert_with(operation::spinner).set_message(text);
         } else if logged.is_none_or(|(last, at): (_, Instant)| last != stage || at.elapsed() >= LOG_INTERVAL) {
             context.out.note(&text);
             logged = Some((stage, Instant::now()));
         }
+    }
+}
+
+/// The attempt of a job that is searching, and the candidates that it has tried.
+fn searched(job: &RsaGeneration) -> Option<(u32, u64)> {
+    job.progress.filter(|progress| !progress.is_found).map(|progress| (job.attempt, progress.candidates))
+}
+
+/// The last value of [`searched`], and since when it has been that.
+#[derive(Default)]
+struct Advance(Option<((u32, u64), Instant)>);
+
+impl Advance {
+    fn is_stalled(&mut self, searched: Option<(u32, u64)>, now: Instant) -> bool {
+        let unchanged = self.0.filter(|(last, _)| Some(*last) == searched);
+        self.0 = unchanged.or(searched.map(|searched| (searched, now)));
+        self.0.is_some_and(|(_, since)| now.duration_since(since) >= STALL)
     }
 }
 
@@ -261,7 +287,7 @@ fn search(size: RsaSize, progress: RsaProgress) -> String {
     let tried = progress.candidates;
     match expected_ms(size, progress) {
         _ if progress.is_found => format!("found a modulus among {tried} candidates, and testing it"),
-        Some(ms) => format!("{tried} candidates tried, about {} left", parse::format_age(ms)),
+        Some(ms) => format!("{tried} candidates tried, on average {} more", parse::format_age(ms)),
         None => format!("{tried} candidates tried"),
     }
 }
@@ -271,4 +297,18 @@ fn search(size: RsaSize, progress: RsaProgress) -> String {
 pub(super) fn expected_ms(size: RsaSize, progress: RsaProgress) -> Option<u64> {
     let is_measured = progress.elapsed_ms >= SHORTEST_MEASUREMENT_MS && !progress.is_found;
     size.mean_candidates().saturating_mul(progress.elapsed_ms).checked_div(progress.candidates).filter(|_| is_measured)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_search_that_stands_still_is_stalled() {
+        let mut advance = Advance::default();
+        let start = Instant::now();
+        let looks = [Some((1, 0)), Some((1, 0)), Some((1, 1_024)), Some((2, 1_024)), None, None];
+        let stalled = (0..).zip(looks).map(|(look, searched)| advance.is_stalled(searched, start + STALL * look));
+        assert_eq!(Vec::from_iter(stalled), [false, true, false, false, false, false]);
+    }
 }

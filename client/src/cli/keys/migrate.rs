@@ -139,7 +139,7 @@ pub(super) fn verify(context: &Context, args: &Verify) -> Done {
         _ => {
             return fail(
                 ErrorCode::VerificationFailed,
-                format!("{} was not written by `key migrate`", args.file.display()),
+                format!("{} is damaged, or was not written by `key migrate`", args.file.display()),
             );
         }
     };

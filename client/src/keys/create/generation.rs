@@ -423,7 +423,7 @@ pub(crate) fn is_certified(key: &VerifiedKey, version: KeyVersion, trust: &Trust
     let Some(view) = key.view.version(version) else { return Ok(false) };
     match view.state {
         KeyState::Failed if view.attempts.is_empty() => {
-            let hint = "`symbolon audit log` shows who cancelled it; a new request begins another generation";
+            let hint = "`symbolon audit log` shows who cancelled it, or suspended or deleted the key; a new request begins another generation";
             Err(Error::from(generation_failed(name, view, trust)).with_hint(hint))
         }
         KeyState::Failed => Err(generation_failed(name, view, trust).into()),
@@ -440,6 +440,6 @@ fn generation_failed(name: &Name, version: &VersionView, trust: &Trust) -> Refus
     let names = |nodes: &[NodeId]| nodes.iter().map(|node| trust.node_name(*node)).collect::<Vec<_>>();
     let (attempts, culprits) = faults(version.attempts.iter(), names);
     let cause = if attempts.is_empty() { "it was cancelled" } else { &attempts };
-    let message = format!("no version {} of key `{name}` was generated ({cause})", version.number);
+    let message = format!("version {} of key `{name}` was not generated ({cause})", version.number);
     convert::bounded(Refusal::new(ErrorCode::GenerationFailed, message).with("culprits", Detail::List(culprits)))
 }

@@ -434,8 +434,7 @@ pub(super) fn check_has_size(suite: KeySuite) -> Result<(), Error> {
 }
 
 fn check_shape(plan: &RosterPlan) -> Result<(), Error> {
-    let hint =
-        "2t-1 nodes generate an RSA key with --threshold t, up to 4; a class that needs two thirds allows only 2 of 3";
+    let hint = "2t-1 nodes generate an RSA key with --threshold t, which is at most 4";
     RsaSize::check_shape(plan.threshold, plan.roster.len()).map_err(|refusal| Error::from(refusal).with_hint(hint))
 }
 

@@ -1,7 +1,7 @@
 //! The life of one call.
 //!
 //! `request` signs it, `failover` sends it to one node after another, and `retry` decides when to stop. A change is
-//! committed through `order`. A read goes through `confirm`, which asks a majority, or through `unconfirmed`, which
+//! committed through `commit`. A read goes through `confirm`, which asks a majority, or through `unconfirmed`, which
 //! asks one node. `tally` counts the voters' answers. `discovery` follows the membership, and `member_links` reaches
 //! particular members.
 

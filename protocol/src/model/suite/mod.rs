@@ -6,7 +6,7 @@ mod ed25519;
 mod hybrid;
 pub mod migration;
 pub mod quorum;
-mod rsa;
+pub(crate) mod rsa;
 pub(crate) mod spec;
 mod taproot;
 #[cfg(test)]
@@ -211,9 +211,15 @@ impl FromStr for KeySuite {
     fn from_str(text: &str) -> Result<Self, Refusal> {
         Self::KNOWN.iter().copied().find(|suite| suite.name() == text).ok_or_else(|| {
             if text.to_ascii_lowercase().starts_with("rsa") {
-                return Refusal::new(ErrorCode::Unsupported, NO_RSA);
+                return Refusal::new(
+                    ErrorCode::Unsupported,
+                    "the suite is `rsa`, and its size is given separately, as `bits`",
+                );
             }
-            Refusal::new(ErrorCode::InvalidArgument, format!("the suites are {}", Self::ALL.map(Self::name).join(", ")))
+            Refusal::new(
+                ErrorCode::InvalidArgument,
+                format!("the suites are {}", Vec::from_iter(Self::KNOWN.iter().map(|suite| suite.name())).join(", ")),
+            )
         })
     }
 }

@@ -1,7 +1,7 @@
 //! RSA with the exponent 65537. A public key is its modulus, and a signature is as long; both are big-endian.
 
 mod scheme;
-mod size;
+pub(crate) mod size;
 
 use sha2::{Digest as _, Sha256};
 use x509_cert::der::asn1::UintRef;

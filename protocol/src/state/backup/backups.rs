@@ -362,7 +362,8 @@ fn begin(tables: &mut Transaction<'_>, cx: &Execution<'_>, attendance: Attendanc
         }
     }
     if count == 0 {
-        let message = "no key is included in backups yet: `symbolon backup status` lists the keys";
+        let message =
+            "no key with a finished version is included in backups yet: `symbolon backup status` lists the keys";
         return Err(forbidden.unwrap_or_else(|| Refusal::new(ErrorCode::WrongState, message)).into());
     }
     if count > VERSIONS {

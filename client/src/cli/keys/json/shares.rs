@@ -227,8 +227,8 @@ impl Ended {
     /// How it ended, for people.
     pub(crate) fn words(&self) -> String {
         let Some(fault) = self.fault else { return "committed".to_owned() };
-        let blamed = if self.culprits.is_empty() { String::new() } else { format!(" of {}", self.culprits.join(", ")) };
-        let said = self.reporter.as_ref().map(|node| format!(", {node} says")).unwrap_or_default();
+        let blamed = if self.culprits.is_empty() { String::new() } else { format!(" ({})", self.culprits.join(", ")) };
+        let said = self.reporter.as_ref().map(|node| format!(", reported by {node}")).unwrap_or_default();
         format!("{fault}{blamed}{said}")
     }
 }

@@ -3,6 +3,9 @@
 use crate::base::error::{Detail, ErrorCode, Refusal};
 use crate::base::id::Threshold;
 
+/// The detail of a refusal by [`RsaSize::check_shape`] that has the highest threshold for the roster, if there is one.
+pub const HIGHEST_THRESHOLD: &str = "highest_threshold";
+
 /// The size of an RSA key that the cluster generates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 #[non_exhaustive]
@@ -61,9 +64,6 @@ impl RsaSize {
         }
     }
 
-    /// The detail of a refusal by [`RsaSize::check_shape`] that has the highest threshold for the roster, if there is one.
-    pub const HIGHEST_THRESHOLD: &str = "highest_threshold";
-
     /// The number of nodes that generate a key of this threshold: 2t-1.
     #[must_use]
     pub fn generators(threshold: Threshold) -> usize {
@@ -89,7 +89,6 @@ impl RsaSize {
         }
         let message =
             format!("{cause}: generate it with threshold {highest}, and raise that with `symbolon key reshare`");
-        Err(Refusal::new(ErrorCode::InvalidArgument, message)
-            .with(Self::HIGHEST_THRESHOLD, Detail::Number(highest as u64)))
+        Err(Refusal::new(ErrorCode::InvalidArgument, message).with(HIGHEST_THRESHOLD, Detail::Number(highest as u64)))
     }
 }

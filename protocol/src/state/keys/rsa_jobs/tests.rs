@@ -14,8 +14,8 @@ use crate::base::wire::{Bytes, encode};
 use crate::command::entry::Payload;
 use crate::command::request::{
     Action, Command, DeletionCommand, DeletionRules, Grant, ImportCommand, KeyCeremony, KeyCommand, KeyPolicy,
-    Participant, Planned, RequestBody, RestoreCommand, Role, SessionCommand, SessionKey, SettingsCommand,
-    SignedRequest, TenantCommand, VersionSelector,
+    LoginCommand, LoginMethod, LoginRole, NewSession, Participant, Planned, RequestBody, RestoreCommand, Role,
+    SessionCommand, SessionKey, SettingsCommand, SignedRequest, TenantCommand, TokenRule, VersionSelector,
 };
 use crate::crypto::rsa::testing::key;
 use crate::format::v1::certificate::Ready;
@@ -25,12 +25,14 @@ use crate::format::v2::backup::Terms;
 use crate::format::v3::rsa::{NO_POSSESSION, to_words};
 use crate::model::lifecycle::KeyState;
 use crate::model::origin::KeyOrigin;
+use crate::model::payload::Pattern;
 use crate::model::public_shares::RsaSharing;
 use crate::model::roster::RosterPlan;
 use crate::model::settings::Setting;
 use crate::model::suite::{KeySuite, VerifyingKey};
 use crate::sharing::generate::{FaultKind, FaultReport, Vote};
 use crate::sharing::rsa::tests::Shared;
+use crate::state::access::login_roles;
 use crate::state::backup::backups::Inclusion;
 use crate::state::backup::increment::Format;
 use crate::state::cluster::members::tests::World;
@@ -309,6 +311,30 @@ fn neither_sessions_nor_further_clients_of_a_tenant_escape_the_quota() {
     }
     let id = cluster.create(SECOND, "unaffected").unwrap();
     assert_eq!(cluster.generation(id).unwrap().ahead.len(), 2);
+}
+
+#[test]
+fn the_subjects_of_a_login_role_share_one_quota() {
+    const BROKER: u16 = 110;
+    let mut cluster = Cluster::new();
+    cluster.ask(ROOT, None, LoginCommand::AddBroker { name: name("broker"), key: identity(BROKER).public() }).unwrap();
+    let mut rule = TokenRule::new("https://issuer.test".to_owned(), "symbolon".to_owned());
+    rule.claims.insert("sub".to_owned(), [Pattern::new("*").unwrap()].into());
+    let role = LoginRole {
+        brokers: [name("broker")].into(),
+        grants: [Grant { role: Role::KeyAdmin, keys: "*".to_owned() }].into(),
+        ..LoginRole::new(name("ci"), LoginMethod::Jwt(rule))
+    };
+    cluster.ask(ROOT, None, LoginCommand::PutRole { role, replace: false }).unwrap();
+    let checked = login_roles::record(&cluster.world.tables, &name("ci")).unwrap().unwrap().requirements();
+    let sessions =
+        [("one", 130), ("other", 131)].map(|(subject, key)| NewSession::new(subject, SessionKey::of(&identity(key))));
+    cluster.ask(BROKER, None, SessionCommand::Open { role: name("ci"), checked, sessions: sessions.into() }).unwrap();
+
+    for number in 0..limits::RSA_JOBS_OF_ACCOUNT {
+        cluster.create(130, &format!("key{number}")).unwrap();
+    }
+    assert_eq!(code(cluster.create(131, "more")), ErrorCode::TooLarge);
 }
 
 #[test]
