@@ -134,6 +134,11 @@ pub mod rsa_generation {
     pub use crate::state::keys::rsa_jobs::{RsaGeneration, RsaProgress, generation, staged_size};
 }
 
+/// Identities that commit to an ML-DSA key, and their vouchers.
+pub mod strict {
+    pub use crate::base::identity::voucher::{Statement, Voucher, VoucherError, committing_identity};
+}
+
 /// The additional keys and the stored certificates of PKI mounts.
 pub mod pki {
     pub use crate::command::request::pki::{IssuedCertificate, PkiCommand, PkiOperation};

@@ -1,11 +1,15 @@
 //! The Ed25519 identities of nodes and clients. Verification is always strict, and signatures are bound to a domain and
 //! a cluster.
 
+mod committing;
+pub(crate) mod voucher;
+
 use curve25519_dalek_5::EdwardsPoint;
 use ed25519_dalek::{Signer as _, SigningKey, VerifyingKey};
 use rand_core::{CryptoRng, RngCore};
 use sha2::{Digest as _, Sha256};
 
+use self::committing::CommittingKey;
 use super::id::{ClusterId, Digest};
 use super::key_tables;
 use super::memo::Memo;
@@ -270,27 +274,41 @@ impl std::str::FromStr for PublicKey {
 wire_newtype!(PublicKey, |bytes: [u8; 32]| Self::from_bytes(&bytes));
 
 /// The private key of a node or client. It is wiped when dropped, and cannot be printed, cloned or compared.
-pub struct Identity(SigningKey);
+pub struct Identity(Secret);
+
+/// The secrets that an identity's seed expands to.
+enum Secret {
+    /// As in RFC 8032.
+    Plain(SigningKey),
+    /// The public key commits to an ML-DSA key.
+    Committing(Box<CommittingKey>),
+}
 
 impl Identity {
     /// Makes a new identity.
     pub fn generate(rng: &mut (impl RngCore + CryptoRng)) -> Self {
-        Self(SigningKey::generate(rng))
+        Self(Secret::Plain(SigningKey::generate(rng)))
     }
     /// Creates an identity from the 32-byte seed of RFC 8032.
     #[must_use]
     pub fn from_seed(seed: &[u8; 32]) -> Self {
-        Self(SigningKey::from_bytes(seed))
+        Self(Secret::Plain(SigningKey::from_bytes(seed)))
     }
     /// The seed. Use it only to store the identity and to derive keys from it, such as that of the TLS certificate.
     #[must_use]
     pub fn expose_seed(&self) -> &[u8; 32] {
-        self.0.as_bytes()
+        match &self.0 {
+            Secret::Plain(key) => key.as_bytes(),
+            Secret::Committing(key) => key.seed(),
+        }
     }
     /// The public key.
     #[must_use]
     pub fn public(&self) -> PublicKey {
-        PublicKey(self.0.verifying_key().to_bytes())
+        match &self.0 {
+            Secret::Plain(key) => PublicKey(key.verifying_key().to_bytes()),
+            Secret::Committing(key) => key.public(),
+        }
     }
     /// Signs a payload for a domain of a cluster.
     #[must_use]
@@ -299,19 +317,25 @@ impl Identity {
     }
     /// Signs for a domain that is named by its tag. [`Domain`] is released and gains no variant.
     pub(crate) fn sign_tagged(&self, tag: &str, cluster: &ClusterId, payload: &[u8]) -> Signature {
-        Signature(self.0.sign(&tagged_preimage(tag, cluster, payload)).to_bytes())
+        self.sign_raw(&tagged_preimage(tag, cluster, payload))
     }
     /// Signs a checkpoint cosignature, in the format that external verifiers expect. Only this and
     /// [`Identity::sign_webhook`] sign without a domain. They cannot collide: every other preimage begins with a zero
     /// byte, and these two begin with different letters.
     pub(crate) fn cosign(&self, message: &str) -> Signature {
         debug_assert!(message.starts_with(COSIGNATURE));
-        Signature(self.0.sign(message.as_bytes()).to_bytes())
+        self.sign_raw(message.as_bytes())
     }
     /// Signs a webhook, in the format that its receivers expect. The content begins with the event's id.
     pub(crate) fn sign_webhook(&self, content: &[u8]) -> Signature {
         debug_assert!(content.starts_with(b"symbolon-"));
-        Signature(self.0.sign(content).to_bytes())
+        self.sign_raw(content)
+    }
+    fn sign_raw(&self, message: &[u8]) -> Signature {
+        match &self.0 {
+            Secret::Plain(key) => Signature(key.sign(message).to_bytes()),
+            Secret::Committing(key) => key.sign(message),
+        }
     }
 }
 
