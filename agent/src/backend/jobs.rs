@@ -183,6 +183,10 @@ impl Generator {
         match self.client.authorise(action, name.as_str()).await {
             Ok(_) => Ok(Right::Granted),
             Err(refusal) if refusal.details().contains_key(NEEDS_APPROVALS) => Ok(Right::WithApprovals),
+            // The question is a read, which never has the second factor. A change has it.
+            Err(refusal) if refusal.code() == ErrorCode::SecondFactorNeeded && self.client.has_second_factor() => {
+                Ok(Right::Granted)
+            }
             Err(refusal) if matches!(refusal.code(), ErrorCode::PermissionDenied | ErrorCode::SecondFactorNeeded) => {
                 Ok(Right::Denied(refusal))
             }

@@ -134,7 +134,7 @@ impl Mounted<'_> {
         names.first().map(|name| {
             format!(
                 "an earlier call has asked for RSA key `{name}`, which this call does not use: repeat that call, \
-                 or run `symbolon key cancel` while its job runs, and `symbolon key delete` afterwards"
+                 or run `symbolon key cancel`, or `symbolon key delete` if the key is finished"
             )
         })
     }

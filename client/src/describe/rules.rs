@@ -1,5 +1,6 @@
 //! The rules of a key or class in words.
 
+use symbolon_protocol::limits::WARN_MS;
 use symbolon_protocol::purpose::KeyPurpose;
 use symbolon_protocol::request::KeyPolicy;
 
@@ -38,7 +39,10 @@ pub fn kept(policy: &KeyPolicy, purpose: KeyPurpose) -> String {
     let grace = policy.grace_ms.filter(|_| signs);
     let grace =
         grace.map(|grace| format!(", signatures of one that was rotated out count for {}", format_duration(grace)));
-    let more: String = [rotated, aged, grace, uses, rate].into_iter().flatten().collect();
+    let usual_warn_ms = policy.class.map_or(WARN_MS, |class| class.policy().warn_ms);
+    let warned =
+        (policy.warn_ms != usual_warn_ms).then(|| format!(", warnings come {} ahead", format_duration(policy.warn_ms)));
+    let more: String = [rotated, aged, warned, grace, uses, rate].into_iter().flatten().collect();
     let class = policy.class.map(|class| format!("class {class}: ")).unwrap_or_default();
     let staleness = format_duration(policy.max_staleness_ms.into());
     format!("{class}{refreshed}, holders {go_on} for {staleness} without a majority{rounds}{more}")

@@ -482,6 +482,12 @@ impl Client {
     pub fn node_name(&self, node: NodeId) -> String {
         self.trust().node_name(node)
     }
+    /// Whether the client signs its changes with a second credential too.
+    #[doc(hidden)] // shared with the agent
+    #[must_use]
+    pub fn has_second_factor(&self) -> bool {
+        self.shared.second_factor.is_some()
+    }
     pub(crate) fn credentials(&self) -> (&Identity, Option<&SecondFactor>) {
         (&self.shared.identity, self.shared.second_factor.as_ref())
     }

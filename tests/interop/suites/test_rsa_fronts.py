@@ -8,6 +8,7 @@ import base64
 import hashlib
 import json
 import re
+import secrets
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -187,7 +188,7 @@ class TestWhileTheJobRuns:
 
     def test_joining_a_rotation_takes_the_right_to_rotate(self, cluster, tmp_path):
         with Agent(cluster, tmp_path, cluster.identity("only-signs", ("signer", "*"))) as signer:
-            Api(signer.vault, signer.token).refuses(403, "", "/transit/keys/old/rotate")
+            Api(signer.vault, signer.token).refuses(403, "rotate key", "/transit/keys/old/rotate")
 
     @pytest.mark.parametrize("actions", ['Action::"rotate key"', 'Action::"rotate key", Action::"set key policy"'])
     def test_a_rotation_that_was_approved_is_joined(self, cluster, tmp_path, name, actions):
@@ -205,6 +206,24 @@ class TestWhileTheJobRuns:
             assert_goes_on(Api(served.vault, served.token).call("POST", f"/transit/keys/{name}/rotate"))
         assert states(cluster, name) == {name: ["active", "pending"]}
         assert "agent.awaited" not in cluster.cli("approval", "list")
+        cancel_all(cluster, name)
+
+    def test_a_rotation_that_takes_a_second_factor_is_repeated(self, cluster, tmp_path, name):
+        RsaKey(cluster, name)
+        identity, factor, token = cluster.identity(name, ("key-admin", "*")), tmp_path / "factor", tmp_path / "token"
+        cluster.cli("identity", "new", "--file", factor)
+        cluster.cli("client", "credential", "add", name, "--public-key", f"{factor}.pub")
+        actions = 'action in [Action::"rotate key", Action::"set key policy"]'
+        rule = f'@second_factor("required") forbid (principal, {actions}, resource == Key::"{name}");'
+        cluster.cli("policy", "put", name, "-", input=rule)
+        written(token, secrets.token_hex(16)).chmod(0o600)
+        client = f'[[client]]\nidentity = "{identity}"\nsecond_factor = "{factor}"\ntoken_file = "{token}"\n'
+        config = written(tmp_path / "agent.toml", f"timeout_seconds = 2\n{client}")
+        with Agent(cluster, tmp_path / "agent", args=["--config", config]) as served:
+            for _ in range(2):
+                assert_goes_on(Api(served.vault, token.read_text()).call("POST", f"/transit/keys/{name}/rotate"))
+            Api(served.vault, served.token).refuses(403, "second", f"/transit/keys/{name}/rotate")
+        assert states(cluster, name) == {name: ["active", "pending"]}
         cancel_all(cluster, name)
 
     def test_a_token_that_may_only_create_begins_no_job(self, cluster, tmp_path, name):

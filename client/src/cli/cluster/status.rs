@@ -6,7 +6,6 @@ use symbolon_client::{Client, Health};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
-use symbolon_protocol::limits::PAGE_ITEMS;
 use symbolon_protocol::readiness::Impact;
 use symbolon_protocol::state::records::Trigger;
 use symbolon_protocol::state::view::OperationView;
@@ -25,6 +24,8 @@ const KEY_HEADINGS: [&str; 10] =
 /// How long the cluster may be unready before `status` fails: long enough for an election.
 const GRACE: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
+/// How long the output waits for the list of rotations, which it can do without.
+const ROTATIONS_LOOKUP: Duration = Duration::from_secs(1);
 
 /// Shows one node's view, and fails only if no endpoint is ready or holders that are up stop a key: a degraded cluster still works.
 pub(crate) async fn run(context: &Context) -> Done {
@@ -55,8 +56,8 @@ async fn rotations(client: &Client, health: &Health) -> Vec<OperationView> {
     let is_shown = |operation: &OperationView| {
         health.status.keys.iter().any(|key| key.running.as_ref().is_some_and(|shown| shown.id == operation.id))
     };
-    let page = client.list_operations(&[], PAGE_ITEMS).await;
-    let mut operations = page.map(|page| page.operations).unwrap_or_default();
+    let listed = tokio::time::timeout(ROTATIONS_LOOKUP, operation::all(client)).await;
+    let mut operations = listed.ok().and_then(Result::ok).unwrap_or_default();
     operations.retain(|one| one.trigger == Trigger::Generate && one.version > KeyVersion::FIRST && !is_shown(one));
     operations
 }

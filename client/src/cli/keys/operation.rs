@@ -40,8 +40,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
     }
 }
 
-async fn list(context: &Context) -> Done {
-    let client = context.client(DEADLINE).await?;
+/// The operations that run or wait, from all pages.
+pub(crate) async fn all(client: &Client) -> Done<Vec<OperationView>> {
     let mut operations = Vec::new();
     let mut after = Vec::new();
     loop {
@@ -49,9 +49,14 @@ async fn list(context: &Context) -> Done {
         operations.extend(page.operations);
         match page.next {
             Some(next) => after = next,
-            None => break,
+            None => return Ok(operations),
         }
     }
+}
+
+async fn list(context: &Context) -> Done {
+    let client = context.client(DEADLINE).await?;
+    let operations = all(&client).await?;
     if context.out.is_json() {
         let operations = operations.iter().map(|operation| json::Operation::new(&client, operation)).collect();
         return context.out.json(&json::Operations { operations });

@@ -254,6 +254,7 @@ mod tests {
         assert!(kept(&KeyPolicy { two_rounds: true, ..KeyPolicy::default() }).ends_with(", in two rounds"));
         let rotated = KeyPolicy { rotate_every_ms: Some(7_776_000_000), ..KeyPolicy::default() };
         assert!(kept(&rotated).ends_with(", a new version every 90d"));
+        assert!(kept(&KeyPolicy { warn_ms: 60_000, ..KeyPolicy::default() }).ends_with(", warnings come 1m ahead"));
         assert!(kept(&KeyPolicy::default()).starts_with("shares are never renewed by schedule"));
         let text = kept(&KeyClass::Dek.policy());
         assert!(text.starts_with("class dek: shares are renewed every 7d"), "{text}");

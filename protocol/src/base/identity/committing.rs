@@ -59,7 +59,7 @@ pub(super) struct CommittingKey {
 }
 
 impl CommittingKey {
-    pub(super) fn from_seed(seed: &[u8; 32]) -> Self {
+    pub(super) fn from_seed(seed: &[u8; 32]) -> Box<Self> {
         let ml_dsa = ExpandedSigningKey::<MlDsa44>::from_seed((&*derive("symbolon/identity/ml-dsa/v1", seed)).into());
         let inner =
             Zeroizing::new(Scalar::from_bytes_mod_order_wide(&wide_hash("symbolon/identity/scalar/v1", &[seed])));
@@ -67,9 +67,9 @@ impl CommittingKey {
             inner: EdwardsPoint::mul_base(&inner).compress().0,
             ml_dsa: ml_dsa.verifying_key().encode().into(),
         };
-        let hash_prefix = *derive("symbolon/identity/nonce/v1", seed);
-        let curve = ExpandedSecretKey { scalar: *inner + opening.tweak(), hash_prefix };
-        Self { seed: Zeroizing::new(*seed), public: VerifyingKey::from(&curve), curve, ml_dsa, opening }
+        let prefix = derive("symbolon/identity/nonce/v1", seed);
+        let curve = ExpandedSecretKey { scalar: *inner + opening.tweak(), hash_prefix: *prefix };
+        Box::new(Self { seed: Zeroizing::new(*seed), public: VerifyingKey::from(&curve), curve, ml_dsa, opening })
     }
 
     pub(super) fn seed(&self) -> &[u8; 32] {

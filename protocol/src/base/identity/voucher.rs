@@ -10,6 +10,7 @@ use std::fmt;
 use ml_dsa::MlDsa44;
 use rand_core::{CryptoRng, RngCore};
 use subtle::ConstantTimeEq as _;
+use zeroize::Zeroizing;
 
 use super::committing::{CommittingKey, ML_DSA_SIGNATURE_BYTES, Opening};
 use super::{Identity, PublicKey, Secret, Signature, tagged_preimage};
@@ -23,7 +24,7 @@ const SIGNATURES: usize = 128;
 /// Creates the committing identity of a seed. It shares no secret with [`Identity::from_seed`] of the same seed.
 #[must_use]
 pub fn committing_identity(seed: &[u8; 32]) -> Identity {
-    Identity(Secret::Committing(Box::new(CommittingKey::from_seed(seed))))
+    Identity(Secret::Committing(CommittingKey::from_seed(seed)))
 }
 
 /// A signature, with what it signs.
@@ -41,7 +42,8 @@ impl Statement<'_> {
     /// Whether `key` has made the signature, which is more than that it verifies: a forger who has the scalar cannot
     /// compute the nonce. The comparison takes constant time, because it would otherwise reveal the right signature.
     fn was_signed_by(&self, key: &CommittingKey, cluster: &ClusterId) -> bool {
-        key.sign(&tagged_preimage(self.tag, cluster, self.payload)).0.ct_eq(&self.signature.0).into()
+        let own = Zeroizing::new(key.sign(&tagged_preimage(self.tag, cluster, self.payload)).0);
+        own.ct_eq(&self.signature.0).into()
     }
 }
 

@@ -213,7 +213,7 @@ impl FromStr for KeySuite {
             if text.to_ascii_lowercase().starts_with("rsa") {
                 return Refusal::new(
                     ErrorCode::Unsupported,
-                    "the suite is `rsa`, and its size is given separately, as `bits`",
+                    "the suite is `rsa`, without a size or scheme; `key create` takes the size as --bits",
                 );
             }
             Refusal::new(

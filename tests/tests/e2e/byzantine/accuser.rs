@@ -112,7 +112,7 @@ fn whoever_accuses_everybody_is_blamed_alone() {
     assert_eq!(told(2), [json!("refresh"), json!(true), json!([])], "{attempts:?}");
     for command in [["operation", "show", "release"], ["key", "show", "release"]] {
         let text = cli.ok(&command).text();
-        assert!(text.contains("unresponsive of node4"), "{text}");
+        assert!(text.contains("unresponsive (node4)"), "{text}");
     }
     assert_signs(&cli, "release", &public, b"with the new shares");
 }
