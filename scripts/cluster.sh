@@ -192,7 +192,7 @@ clean_up() {
   set +e
   # A higher status is that of a signal, which the logs do not explain.
   if ((status != 0 && status <= 128)) && [[ -d $WORK ]]; then
-    for log in "$WORK"/{dev.err,agent.log} "$CLUSTER"/node*/log; do
+    for log in "$WORK"/{dev.err,agent.log,exercise.log} "$CLUSTER"/node*/log; do
       [[ -s $log ]] && printf '\n--- the end of %s\n' "${log#"$WORK"/}" >&2 && tail -n 15 "$log" >&2
     done
   fi

@@ -235,7 +235,7 @@ exercise() {
     fi
     ((released < 3)) || use_version_3
     ((released < 4)) || use_version_4
-  done >"$WORK/exercise.out"
+  done >"$WORK/exercise.log"
 }
 
 all_nodes_answer() {

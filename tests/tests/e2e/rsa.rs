@@ -370,6 +370,19 @@ fn an_approver_of_a_generation_sees_the_size_and_the_rules() {
         .prints("excluded from backups");
 }
 
+#[test]
+fn the_ceremony_of_an_rsa_key_is_shown_while_its_job_runs() {
+    let cluster = Cluster::start(3);
+    let sh = Shell::new(cluster.cli());
+    sh.ok("symbolon identity new --file ann; symbolon client add ann --public-key ann.pub --role auditor --key '*'");
+    let plan =
+        "symbolon ceremony plan root --suite rsa --participant admin=node1 --participant ann=node2,node3 -o json";
+    let digest = sh.ok(plan).json()["digest"].clone();
+    sh.ok(&format!("symbolon --identity ann ceremony confirm {digest}"));
+    sh.ok(&format!("symbolon ceremony run {digest} --timeout 3s || test $? = 4"));
+    wait_until("the ceremony", PATIENCE, || sh.run("symbolon ceremony show root").text().contains("confirmed by"));
+}
+
 /// Prints the share in the file `share` plus e·d - 1, then plus half of that, and so on while it is even.
 const SHIFTED_SHARES: &str = r#"python3 - $(openssl rsa -in a.pem -traditional | openssl asn1parse | sed -n '5s/.*://p') <<'END'
 import sys

@@ -356,9 +356,11 @@ fn keys_come_from_the_file_of_a_cluster_a_ceremony_an_approval_and_a_migration()
     let planned = sh.ok(&format!("{plan} -o json")).json();
     let digest = planned["digest"].as_str().unwrap();
     sh.ok(&format!("symbolon --identity ann ceremony confirm {digest}"));
-    finish(&format!("symbolon ceremony run {digest}"));
+    sh.ok(&format!("symbolon ceremony run {digest} --timeout 20s || test $? = 4"));
+    finish("symbolon key wait root");
+    let check = sh.ok("symbolon ceremony show root -o json").json()["check_value"].clone();
     sh.ok(&format!(
-        r#"check=$(symbolon ceremony run {digest} -o json | python3 -c 'import json, sys; print(json.load(sys.stdin)["check_value"])')
+        r#"check={check}
         symbolon ceremony attest root --node node1 --check "$check"
         for node in node2 node3; do symbolon --identity ann ceremony attest root --node $node --check "$check"; done
         symbolon ceremony record root --out record.json; symbolon ceremony verify record.json"#

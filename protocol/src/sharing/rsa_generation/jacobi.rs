@@ -26,7 +26,6 @@ pub(super) fn is_one(mut number: BoxedUint, mut modulus: BoxedUint) -> bool {
 }
 
 #[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use crypto_bigint::{Odd, U256};
     use rand_chacha::ChaCha20Rng;

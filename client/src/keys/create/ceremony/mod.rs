@@ -25,6 +25,7 @@ pub use self::document::CeremonyFile;
 use crate::access::approvals::{Proposal, Said};
 use crate::base::error::Error;
 use crate::keys::create::generation::{CreateOptions, Created, KeyKind, NewKey};
+use crate::transport::call::request::Prepared;
 use crate::transport::client::Client;
 use crate::transport::link::rpc::{ReadPolicies, ShowStatus};
 use crate::trust::{bad, read};
@@ -142,9 +143,15 @@ impl Client {
     /// # Errors
     /// `not_found` for a key that was made without one, and the [general errors](Client#the-error-table) of a read.
     pub async fn ceremony(&self, key: &Name) -> Result<Ceremony, Error> {
-        let action = Action::ShowCeremony { name: key.clone() };
-        let (record, certificate): Answer = self.read_policies("ceremony", action).await?;
+        let (record, certificate): Answer = self.confirm_policies("ceremony", self.prepare_show_ceremony(key)?).await?;
         Ok(Ceremony { record, certificate })
+    }
+
+    /// A node shows the plan of an RSA key only to a client which says that it can decode all commands.
+    fn prepare_show_ceremony(&self, key: &Name) -> Result<Prepared, Error> {
+        let mut prepared = self.prepare(Action::ShowCeremony { name: key.clone() })?;
+        prepared.call.all_commands = true;
+        Ok(prepared)
     }
 
     /// Asks exactly one node for its view of a key that was created in a ceremony, and verifies the certificate that it
@@ -156,7 +163,7 @@ impl Client {
         // Whoever certified it may be a member that is not known here yet.
         self.list_members().await?;
         let link = self.link_to(node).await?;
-        let request = self.prepare(Action::ShowCeremony { name: key.clone() })?;
+        let request = self.prepare_show_ceremony(key)?;
         let reply = self.ask_at(&link, ReadPolicies, &request, self.deadline()).await?.for_check();
         let (record, certificate): Answer = read("ceremony", &reply.answer)?;
         let id = record.plan.request.verify_command(&self.trust().cluster())?.key_id();
