@@ -383,6 +383,24 @@ fn the_ceremony_of_an_rsa_key_is_shown_while_its_job_runs() {
     wait_until("the ceremony", PATIENCE, || sh.run("symbolon ceremony show root").text().contains("confirmed by"));
 }
 
+#[test]
+fn a_migration_waits_for_the_approvals_of_a_rotation() {
+    let cluster = Cluster::start(3);
+    let sh = shell(&cluster);
+    sh.ok(r#"symbolon key import a a.pem
+        symbolon identity new --file ann; symbolon client add ann --public-key ann.pub --role auditor --key '*'
+        symbolon group add custodians ann
+        echo '@approval("1 of custodians") forbid (principal, action == Action::"rotate key", resource);' | symbolon policy put p -"#);
+    let migrate = "symbolon key migrate a --suite ed25519 --name b --out migration.json -o json";
+    let proposal = || sh.run(migrate).exits(5).error()["details"]["proposal"].clone();
+    for _ in ["the successor", "the old key"] {
+        let waiting = proposal();
+        assert_eq!(proposal(), waiting);
+        sh.ok(&format!("symbolon --identity ann approval approve {waiting}"));
+    }
+    sh.ok(&format!("{migrate}; symbolon key verify-migration migration.json --public-key a.pub"));
+}
+
 /// Prints the share in the file `share` plus e·d - 1, then plus half of that, and so on while it is even.
 const SHIFTED_SHARES: &str = r#"python3 - $(openssl rsa -in a.pem -traditional | openssl asn1parse | sed -n '5s/.*://p') <<'END'
 import sys

@@ -366,7 +366,7 @@ fn keys_come_from_the_file_of_a_cluster_a_ceremony_an_approval_and_a_migration()
         symbolon ceremony record root --out record.json; symbolon ceremony verify record.json"#
     ));
 
-    sh.ok("symbolon key create old; symbolon key export-public old --out old.pem");
+    sh.ok("symbolon policy remove p; symbolon key create old; symbolon key export-public old --out old.pem");
     finish("symbolon key migrate old --suite rsa --name new --out migration.json");
     sh.ok("symbolon key verify-migration migration.json --public-key old.pem | openssl pkey -pubin -text")
         .prints("3072 bit");

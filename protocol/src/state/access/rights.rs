@@ -14,7 +14,7 @@ pub use self::what_if::foresee;
 use super::data_grants::{DataGrants, SecretKeys};
 use super::policy::{Approval, Asker, Case, Circumstances, KeyFacts, Policies, Subject, is_about_secret, verb};
 use super::principals::Rights;
-use super::{changes, delegation, evaluation, login_roles, proposals, sessions, suspensions};
+use super::{changes, delegation, evaluation, login_roles, proposals, sessions, signing, suspensions};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{KeyId, Name};
 use crate::base::table::{StoreFault, Tables, read};
@@ -146,6 +146,13 @@ fn find_cases(
     }
     if matches!(body.action, Command::Import(ImportCommand::Rotate { .. })) || changes_rotation(tables, body)? {
         cases.push(find_case(tables, client, body, ROTATE, time_ms)?);
+    }
+    // The consent will record the approvals of this action too, so the proposal must wait for them.
+    if matches!(body.action, Command::Action(Action::AllowSignatures))
+        && let Some(action) = signing::additional_action(body)
+        && Rules::in_force(tables)?.approves_migrations
+    {
+        cases.push(find_case(tables, client, body, action, time_ms)?);
     }
     if inclusions::requested(tables, body)?.is_some() {
         cases.push(find_case(tables, client, body, "include in backups", time_ms)?);

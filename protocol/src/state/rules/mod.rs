@@ -138,6 +138,8 @@ pub(crate) struct Rules {
     pub(crate) has_large_labels: bool,
     /// Whether RSA versions are generated, also by a rotation, and a certificate says so.
     pub(crate) generates_rsa: bool,
+    /// Whether a proposal to sign a migration statement also waits for the approvals of a rotation.
+    pub(crate) approves_migrations: bool,
 }
 
 /// The maximum numbers of records that `apply` allows. [`crate::limits`] describes each quota and has its newest value.

@@ -63,6 +63,7 @@ pub(super) const RULES: Rules = Rules {
     has_nested_mounts: false,
     has_large_labels: false,
     generates_rsa: false,
+    approves_migrations: false,
 };
 
 static POLICIES: Dialect = Dialect::new(include_str!("v1.cedarschema"), include_str!("v1.cedar"));

@@ -15,6 +15,7 @@ pub(super) const RULES: Rules = Rules {
     has_nested_mounts: true,
     has_large_labels: true,
     generates_rsa: true,
+    approves_migrations: true,
     ..v4::RULES
 };
 
