@@ -30,7 +30,9 @@ const SHORTEST_MEASUREMENT_MS: u64 = 2_000;
 /// The options of `key create` and `key rotate` for RSA keys.
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub(crate) struct RsaOptions {
-    /// Size of an RSA key: 2048, 3072 or 4096 [default: 3072; a rotation keeps the size]
+    /// Size of an RSA key: 2048, 3072 or 4096 [default for new keys: 3072]
+    ///
+    /// By default, a rotation keeps the size of the current version.
     #[arg(long, value_name = "N", value_parser = parse::rsa_size)]
     pub(super) bits: Option<RsaSize>,
     /// Return as soon as the generation of an RSA key is queued
