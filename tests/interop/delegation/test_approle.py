@@ -294,9 +294,7 @@ def test_a_renewal_follows_the_changed_role_as_in_vault(twins, role, later, incr
         reply = api.using(granted).call("POST", "auth/token/renew-self", increment=increment)
         auth = reply.json()["auth"]
         assert auth["policies"] == granted["policies"]
-        causes = [text.split(" exceeded")[0] for text in warnings_of(reply)]
-        # In some runs, Vault also warns that the explicit limit is more than what is left of it.
-        return round(auth["lease_duration"] / 60), [cause for cause in causes if cause != 'TTL of "20m"']
+        return round(auth["lease_duration"] / 60), [text.split(" exceeded")[0] for text in warnings_of(reply)]
 
     vault, agent = twins.each(renewed)
     assert agent == vault and agent[0] == minutes
