@@ -291,6 +291,10 @@ def test_a_renewal_follows_the_changed_role_as_in_vault(twins, role, later, incr
     def renewed(api):
         granted = api.write("auth/approle/login", **login)
         api.write(path, **later)
+        if "token_explicit_max_ttl" in role:
+            # The time that is left cuts a period only once a whole second has passed.
+            token, aged = api.using(granted), granted["lease_duration"] - 2
+            wait_for("two seconds of the token's life", lambda: token.read("auth/token/lookup-self")["ttl"] < aged)
         reply = api.using(granted).call("POST", "auth/token/renew-self", increment=increment)
         auth = reply.json()["auth"]
         assert auth["policies"] == granted["policies"]

@@ -27,6 +27,8 @@ pub(super) struct Renewal {
     lifetime: Lifetime,
     /// The call's parameter.
     increment_s: Option<u64>,
+    /// How long the role's limit lets the session last from now on.
+    left: Duration,
 }
 
 impl Renewal {
@@ -53,21 +55,31 @@ impl Renewal {
         lifetime.ttl_s = increment_s.unwrap_or(lifetime.ttl_s);
         // The cluster takes no less than a second.
         let ttl = Duration::from_secs(lifetime.first_s()).min(left).max(Duration::from_secs(1));
-        Ok(Self { ttl, lifetime, increment_s })
+        Ok(Self { ttl, lifetime, increment_s, left })
     }
 
     /// `session` is as the renewal has left it.
     pub(super) async fn reply(&self, session: &Session, token: &str, owner: Option<&Delegator>) -> Result<Reply> {
         let terms = Terms::of(session, owner).await?;
-        let granted_s = terms.ttl.as_secs();
-        let Self { lifetime, increment_s, .. } = self;
+        Ok(Reply { warnings: self.warnings(terms.ttl.as_secs()), ..terms.grant(token, &session.identity) })
+    }
+
+    /// The warnings if the session lasts less long than was asked for, or longer.
+    fn warnings(&self, granted_s: u64) -> Vec<String> {
+        let Self { lifetime, increment_s, left, .. } = self;
+        let is_less_than = |asked_s| granted_s.saturating_add(CLOCK_MARGIN_S) < asked_s;
+        if lifetime.is_periodic() {
+            // Vault first cuts the period to the limits, and then cuts that to the time that is left.
+            let period_s = lifetime.first_s();
+            let left_s = if is_less_than(period_s) { granted_s } else { left.as_secs().saturating_add(1) };
+            let cuts = [capped("period", lifetime.period_s, period_s), capped("TTL", period_s, left_s)];
+            return cuts.into_iter().flatten().collect();
+        }
+        if is_less_than(lifetime.ttl_s) {
+            return Vec::from_iter(capped("TTL", lifetime.ttl_s, granted_s));
+        }
         let is_longer = increment_s.is_some_and(|asked_s| granted_s > asked_s.saturating_add(CLOCK_MARGIN_S));
-        let warning = if granted_s.saturating_add(CLOCK_MARGIN_S) < lifetime.asked_s() {
-            capped(lifetime.name(), lifetime.asked_s(), granted_s)
-        } else {
-            (is_longer && !lifetime.is_periodic()).then(|| NOT_SHORTENED.to_owned())
-        };
-        Ok(Reply { warnings: Vec::from_iter(warning), ..terms.grant(token, &session.identity) })
+        Vec::from_iter(is_longer.then(|| NOT_SHORTENED.to_owned()))
     }
 }
 
