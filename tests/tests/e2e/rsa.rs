@@ -14,6 +14,7 @@ use symbolon_tests::{Cluster, PATIENCE, Shell, hurt, stopped, wait_until, worksp
 use crate::backup::{deal, deal_directory, successor};
 use crate::backup_service::{ONCE, files, prepared, replace_dealings, restore};
 use crate::degraded::wait_healed;
+use crate::suites::let_ann_approve;
 
 const PREPARE: &str = "symbolon cluster settings --enable key-import; umask 077; echo message >message
     openssl genrsa -out a.pem 2048; openssl pkey -in a.pem -pubout -out a.pub";
@@ -334,10 +335,8 @@ fn a_rotation_by_import_waits_for_its_backup_and_leaves_a_deleted_key_alone() {
 fn an_approver_of_a_rotation_sees_the_fingerprint() {
     let cluster = Cluster::start(3);
     let sh = shell(&cluster);
-    sh.ok(r#"openssl genrsa -out b.pem 2048; symbolon key import a a.pem
-        symbolon identity new --file ann; symbolon client add ann --public-key ann.pub --role auditor --key '*'
-        symbolon group add custodians ann
-        echo '@approval("1 of custodians") forbid (principal, action == Action::"rotate key", resource);' | symbolon policy put p -"#);
+    sh.ok("openssl genrsa -out b.pem 2048; symbolon key import a a.pem");
+    let_ann_approve(&sh, &["rotate key"]);
     let proposal =
         sh.run("symbolon key rotate a --import b.pem -o json").exits(5).error()["details"]["proposal"].clone();
     let proposal = proposal.as_str().unwrap();
@@ -355,11 +354,8 @@ fn an_approver_of_a_rotation_sees_the_fingerprint() {
 fn an_approver_of_a_generation_sees_the_size_and_the_rules() {
     let cluster = Cluster::start(3);
     let sh = shell(&cluster);
-    sh.ok(r#"symbolon key import a a.pem
-        symbolon identity new --file ann; symbolon client add ann --public-key ann.pub --role auditor --key '*'
-        symbolon group add custodians ann
-        actions='[Action::"create key", Action::"rotate key"]'
-        echo "@approval(\"1 of custodians\") forbid (principal, action in $actions, resource);" | symbolon policy put p -"#);
+    sh.ok("symbolon key import a a.pem");
+    let_ann_approve(&sh, &["create key", "rotate key"]);
     let shown = |command: &str| {
         let proposal = sh.run(&format!("{command} -o json")).exits(5).error()["details"]["proposal"].clone();
         sh.ok(&format!("symbolon --identity ann approval show {}", proposal.as_str().unwrap()))
@@ -381,24 +377,6 @@ fn the_ceremony_of_an_rsa_key_is_shown_while_its_job_runs() {
     sh.ok(&format!("symbolon --identity ann ceremony confirm {digest}"));
     sh.ok(&format!("symbolon ceremony run {digest} --timeout 3s || test $? = 4"));
     wait_until("the ceremony", PATIENCE, || sh.run("symbolon ceremony show root").text().contains("confirmed by"));
-}
-
-#[test]
-fn a_migration_waits_for_the_approvals_of_a_rotation() {
-    let cluster = Cluster::start(3);
-    let sh = shell(&cluster);
-    sh.ok(r#"symbolon key import a a.pem
-        symbolon identity new --file ann; symbolon client add ann --public-key ann.pub --role auditor --key '*'
-        symbolon group add custodians ann
-        echo '@approval("1 of custodians") forbid (principal, action == Action::"rotate key", resource);' | symbolon policy put p -"#);
-    let migrate = "symbolon key migrate a --suite ed25519 --name b --out migration.json -o json";
-    let proposal = || sh.run(migrate).exits(5).error()["details"]["proposal"].clone();
-    for _ in ["the successor", "the old key"] {
-        let waiting = proposal();
-        assert_eq!(proposal(), waiting);
-        sh.ok(&format!("symbolon --identity ann approval approve {waiting}"));
-    }
-    sh.ok(&format!("{migrate}; symbolon key verify-migration migration.json --public-key a.pub"));
 }
 
 /// Prints the share in the file `share` plus e·d - 1, then plus half of that, and so on while it is even.

@@ -23,6 +23,7 @@ use symbolon_tests::{
 use crate::backup::{deal, deal_directory, successor, with_custodians};
 use crate::backup_service::{ONCE, files, restore};
 use crate::degraded::wait_healed;
+use crate::suites::let_ann_approve;
 
 /// One search in 20 takes three times the mean, and other tests run meanwhile.
 const GENERATION: Duration = Duration::from_mins(15);
@@ -340,9 +341,7 @@ fn keys_come_from_the_file_of_a_cluster_a_ceremony_an_approval_and_a_migration()
     sh.ok("symbolon config show").prints("bits = 2048");
     assert_eq!(versions("ca").len(), 1);
 
-    sh.ok(r#"symbolon identity new --file ann; symbolon client add ann --public-key ann.pub --role auditor --key '*'
-        symbolon group add custodians ann
-        echo '@approval("1 of custodians") forbid (principal, action == Action::"rotate key", resource);' | symbolon policy put p -"#);
+    let_ann_approve(&sh, &["rotate key"]);
     let refused = sh.run("symbolon key rotate ca -o json").exits(5).error();
     let proposal = refused["details"]["proposal"].as_str().unwrap();
     assert_eq!(versions("ca").len(), 1);

@@ -13,6 +13,16 @@ fn create(sh: &Shell, key: &str, options: &str) {
     sh.ok(&format!("symbolon key create {key} {options}; symbolon key export-public {key} --out {key}.pem"));
 }
 
+/// Adds the client `ann`, and a policy under which these actions take her approval.
+pub(crate) fn let_ann_approve(sh: &Shell, actions: &[&str]) {
+    let actions = Vec::from_iter(actions.iter().map(|action| format!("Action::{action:?}"))).join(", ");
+    sh.ok(&format!(
+        r#"symbolon identity new --file ann; symbolon client add ann --public-key ann.pub --role auditor --key '*'
+        symbolon group add custodians ann
+        echo '@approval("1 of custodians") forbid (principal, action in [{actions}], resource);' | symbolon policy put p -"#
+    ));
+}
+
 /// A new signature verifies offline under the public key that was exported earlier.
 fn assert_signs(sh: &Shell, key: &str) {
     sh.ok(&format!(
@@ -89,6 +99,22 @@ fn a_key_that_only_claims_to_be_the_successor_is_not_vouched_for() {
     sh.ok("symbolon key migrate old --suite bip340 --name new --overlap 1d");
     sh.fails(5, "already migrating to `new`", "symbolon key migrate old --suite bip340 --name other");
     sh.fails(5, "before the overlap", "symbolon key migrate old --suite bip340 --name new --overlap 2d");
+}
+
+#[test]
+fn a_migration_waits_for_the_approvals_of_a_rotation() {
+    let cluster = Cluster::start(3);
+    let sh = Shell::new(cluster.cli());
+    create(&sh, "a", "");
+    let_ann_approve(&sh, &["rotate key"]);
+    let migrate = "symbolon key migrate a --suite bip340 --name b --out migration.json -o json";
+    let proposal = || sh.run(migrate).exits(5).error()["details"]["proposal"].clone();
+    for _ in ["the successor", "the old key"] {
+        let waiting = proposal();
+        assert_eq!(proposal(), waiting);
+        sh.ok(&format!("symbolon --identity ann approval approve {waiting}"));
+    }
+    sh.ok(&format!("{migrate}; symbolon key verify-migration migration.json --public-key a.pem"));
 }
 
 #[test]
