@@ -10,7 +10,7 @@ use symbolon_client::catalog::EntryChange;
 use symbolon_client::{
     Client, Error, KeyOrigin, KeySuite, Name, PlanOptions, RotateOptions, STATE_VERSION_5, millis, now_ms,
 };
-use symbolon_protocol::error::{ErrorCode, NEEDS_APPROVALS};
+use symbolon_protocol::error::{ALSO_APPROVALS, ErrorCode, NEEDS_APPROVALS};
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::identity::tagged_hash;
 use symbolon_protocol::internal::rsa_generation::HIGHEST_THRESHOLD;
@@ -185,7 +185,7 @@ impl Generator {
             Err(refusal) if refusal.details().contains_key(NEEDS_APPROVALS) => Ok(Right::WithApprovals),
             // The question is a read, which never has the second factor. A change has it.
             Err(refusal) if refusal.code() == ErrorCode::SecondFactorNeeded && self.client.has_second_factor() => {
-                Ok(Right::Granted)
+                Ok(if refusal.details().contains_key(ALSO_APPROVALS) { Right::WithApprovals } else { Right::Granted })
             }
             Err(refusal) if matches!(refusal.code(), ErrorCode::PermissionDenied | ErrorCode::SecondFactorNeeded) => {
                 Ok(Right::Denied(refusal))

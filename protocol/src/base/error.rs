@@ -10,6 +10,8 @@ use super::wire::{Reader, Wire, WireError, Writer};
 pub const STALE: &str = "stale";
 /// The detail of a refused authorisation which says that the action is permitted with approvals.
 pub const NEEDS_APPROVALS: &str = "needs_approvals";
+/// The detail of a refused authorisation which says that the action takes approvals as well as a second factor.
+pub const ALSO_APPROVALS: &str = "also_approvals";
 
 /// The party responsible for an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

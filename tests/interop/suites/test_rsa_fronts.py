@@ -208,8 +208,13 @@ class TestWhileTheJobRuns:
         assert "agent.awaited" not in cluster.cli("approval", "list")
         cancel_all(cluster, name)
 
-    def test_a_rotation_that_takes_a_second_factor_is_repeated(self, cluster, tmp_path, name):
+    @pytest.mark.parametrize("labels_take_approvals", [False, True])
+    def test_a_rotation_that_takes_a_second_factor_is_repeated(self, cluster, tmp_path, name, labels_take_approvals):
         RsaKey(cluster, name)
+        if labels_take_approvals:
+            cluster.cli("group", "add", name, "admin")
+            rule = f'forbid (principal, action == Action::"set key policy", resource == Key::"{name}");'
+            cluster.cli("policy", "put", f"{name}-labels", "-", input=f'@approval("1 of {name}") {rule}')
         identity, factor, token = cluster.identity(name, ("key-admin", "*")), tmp_path / "factor", tmp_path / "token"
         cluster.cli("identity", "new", "--file", factor)
         cluster.cli("client", "credential", "add", name, "--public-key", f"{factor}.pub")
@@ -224,6 +229,7 @@ class TestWhileTheJobRuns:
                 assert_goes_on(Api(served.vault, token.read_text()).call("POST", f"/transit/keys/{name}/rotate"))
             Api(served.vault, served.token).refuses(403, "second", f"/transit/keys/{name}/rotate")
         assert states(cluster, name) == {name: ["active", "pending"]}
+        assert "agent.awaited" not in cluster.cli("approval", "list")
         cancel_all(cluster, name)
 
     def test_a_token_that_may_only_create_begins_no_job(self, cluster, tmp_path, name):

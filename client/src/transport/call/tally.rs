@@ -1,7 +1,7 @@
 //! Counts the nodes' answers, by the identities that they proved in TLS.
 
 use symbolon_protocol::certainty::OUTCOME;
-use symbolon_protocol::error::{Detail, ErrorCode, NEEDS_APPROVALS, Refusal};
+use symbolon_protocol::error::{ALSO_APPROVALS, Detail, ErrorCode, NEEDS_APPROVALS, Refusal};
 use symbolon_protocol::evaluate::VERSION;
 use symbolon_protocol::genesis::MemberRole;
 use symbolon_protocol::id::NodeId;
@@ -12,7 +12,8 @@ use symbolon_protocol::state::secrets::{CONFLICT, MISSING_KEY};
 use crate::base::error::PROPOSAL;
 
 /// The details of a refusal on which a caller acts. The others explain, and honest nodes may differ in them.
-const DECISIVE: [&str; 7] = [ACTIVATED, CONFLICT, MISSING_KEY, NEEDS_APPROVALS, OUTCOME, PROPOSAL, VERSION];
+const DECISIVE: [&str; 8] =
+    [ACTIVATED, ALSO_APPROVALS, CONFLICT, MISSING_KEY, NEEDS_APPROVALS, OUTCOME, PROPOSAL, VERSION];
 
 /// The part of a refusal in which two nodes must agree.
 #[derive(Debug, Clone, PartialEq, Eq)]

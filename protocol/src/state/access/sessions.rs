@@ -15,7 +15,7 @@ use super::principals::{self, Owner, Principal, Rights, RightsSource};
 use super::rights::find_case;
 use super::{delegation, identities};
 use crate::base::date::rfc3339;
-use crate::base::error::{Detail, ErrorCode, NEEDS_APPROVALS, Refusal};
+use crate::base::error::{ALSO_APPROVALS, Detail, ErrorCode, NEEDS_APPROVALS, Refusal};
 use crate::base::id::{Digest, Name};
 use crate::base::identity::PublicKey;
 use crate::base::limits;
@@ -381,6 +381,21 @@ fn as_released(tables: &impl Tables, session: Session) -> Result<Session, StoreF
     })
 }
 
+/// Checks an action of the caller, and says in a refusal whether it takes approvals. Only a read gets those details,
+/// because the details of a committed request's refusal are hashed into the history.
+fn authorise(tables: &impl Tables, cx: &Query<'_>, action: &str, target: &str) -> Result<(), Stop> {
+    match cx.viewer(tables)?.authorise_apart_from_approvals(tables, action, target, cx.now_ms) {
+        Ok(approved) => Ok(approved.map_err(|refusal| refusal.with(NEEDS_APPROVALS, Detail::Number(1)))?),
+        Err(Stop::Refused(refusal))
+            if refusal.code == ErrorCode::SecondFactorNeeded
+                && cx.viewer(tables)?.needs_approvals_with_factor(tables, action, target, cx.now_ms)? =>
+        {
+            Err(refusal.with(ALSO_APPROVALS, Detail::Number(1)).into())
+        }
+        Err(stop) => Err(stop),
+    }
+}
+
 fn caller(tables: &impl Tables, cx: &Query<'_>) -> Result<Caller, StoreFault> {
     let rights = Rights::of(tables, cx.client)?;
     let on_keys = rights.asker.grants.iter().map(|grant| (grant.role.to_string(), grant.keys.clone()));
@@ -447,10 +462,7 @@ impl Handler for SessionCommand {
             Self::ListAll(after) => Ok(encode(&page(tables, after.as_ref(), cx.now_ms, |_| true)?)),
             Self::ShowOwn => Ok(encode(&caller(tables, cx)?)),
             Self::Authorise { action, target } => {
-                // Only a read gets this detail, because the details of a committed request's refusal are hashed into
-                // the history.
-                let approved = cx.viewer(tables)?.authorise_apart_from_approvals(tables, action, target, cx.now_ms)?;
-                approved.map_err(|refusal| refusal.with(NEEDS_APPROVALS, Detail::Number(1)))?;
+                authorise(tables, cx, action, target)?;
                 let owner = principals::owner_of(tables, &cx.client.key)?;
                 Ok(encode(&owner.unwrap_or_else(|| Owner::client(cx.client))))
             }

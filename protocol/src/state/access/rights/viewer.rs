@@ -143,6 +143,19 @@ impl<'a> Viewer<'a> {
         Ok(Err(Refusal::new(ErrorCode::PermissionDenied, message)))
     }
 
+    /// Whether an action on a key or a secret takes approvals from a client that has its second factor.
+    pub(crate) fn needs_approvals_with_factor(
+        mut self,
+        tables: &impl Tables,
+        verb: &str,
+        target: &str,
+        time_ms: u64,
+    ) -> Result<bool, StoreFault> {
+        let time_ms = self.circumstances.time_ms.max(time_ms);
+        self.circumstances = Circumstances { time_ms, messages: 1, with_factor: true, ..self.circumstances };
+        Ok(self.judge(tables, verb, target)?.is_ok_and(|approvals| !approvals.is_empty()))
+    }
+
     /// The approvals that an action on a key or a secret needs.
     fn judge(
         &self,
