@@ -11,11 +11,29 @@ use ed25519_dalek::pkcs8::DecodePrivateKey as _;
 use ssh_key::Algorithm;
 use zeroize::Zeroizing;
 
-use crate::secret::{IDENTITY_HEADER, SecretFile, is_private, show_path};
+use crate::secret::{COMMITTING_IDENTITY_HEADER, IDENTITY_HEADER, SecretFile, is_private, show_path};
 use crate::{escape, input, output, public_key, text};
 
 /// The private key of RFC 8032.
 pub type Seed = Zeroizing<[u8; 32]>;
+
+/// How the seed in an identity file is expanded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// As RFC 8032 does.
+    Plain,
+    /// To a public key that commits to an ML-DSA key, as a strict cluster needs.
+    Committing,
+}
+
+impl Kind {
+    const fn header(self) -> &'static str {
+        match self {
+            Self::Plain => IDENTITY_HEADER,
+            Self::Committing => COMMITTING_IDENTITY_HEADER,
+        }
+    }
+}
 
 /// Why an identity was not read.
 #[derive(Debug)]
@@ -34,19 +52,37 @@ pub struct Error {
 /// # Errors
 /// As [`output::create_new`].
 pub fn create(path: &Path, seed: &[u8; 32]) -> io::Result<()> {
-    let digits = Zeroizing::new(hex::encode(seed));
-    output::create_new(
-        path,
-        output::PRIVATE,
-        Zeroizing::new([IDENTITY_HEADER, "\n", &digits, "\n"].concat()).as_bytes(),
-    )
+    create_as(path, Kind::Plain, seed)
 }
 
-/// Reads an identity. The passphrase of an encrypted OpenSSH key is asked for if standard input or error is a terminal.
+/// Like [`create`], for an identity of either kind.
+///
+/// # Errors
+/// As [`output::create_new`].
+pub fn create_as(path: &Path, kind: Kind, seed: &[u8; 32]) -> io::Result<()> {
+    let digits = Zeroizing::new(hex::encode(seed));
+    output::create_new(path, output::PRIVATE, Zeroizing::new([kind.header(), "\n", &digits, "\n"].concat()).as_bytes())
+}
+
+/// Reads a plain identity. The passphrase of an encrypted OpenSSH key is asked for if standard input or error is a terminal.
 ///
 /// # Errors
 /// When the file cannot be read, holds something else, or is open to other users.
 pub fn read(path: &Path) -> Result<Seed, Error> {
+    match read_any(path)? {
+        (Kind::Plain, seed) => Ok(seed),
+        (Kind::Committing, _) => {
+            let message = format!("{} is not usable here: it is an identity for a strict cluster", show_path(path));
+            Err(Error { message, hint: None, is_exposed: false })
+        }
+    }
+}
+
+/// Like [`read`], for an identity of either kind.
+///
+/// # Errors
+/// As [`read`].
+pub fn read_any(path: &Path) -> Result<(Kind, Seed), Error> {
     if let Err(missing) = SecretFile::new("cannot read the identity", path).existing() {
         return Err(Error { message: missing.to_string(), hint: None, is_exposed: false });
     }
@@ -55,7 +91,7 @@ pub fn read(path: &Path) -> Result<Seed, Error> {
         |error| Error { message: format!("cannot read the identity {shown}: {error}"), hint: None, is_exposed: false };
     let file = input::open(path).map_err(unreadable)?;
     let bytes = Zeroizing::new(input::read_open(&file, input::SMALL_BYTES).map_err(unreadable)?);
-    let seed = parse(&bytes, || ask_passphrase(&shown)).map_err(|(found, hint)| Error {
+    let seed = parse_any(&bytes, || ask_passphrase(&shown)).map_err(|(found, hint)| Error {
         message: format!("{shown} is not a usable identity: {found}"),
         hint: Some(hint.to_owned()),
         is_exposed: false,
@@ -86,6 +122,20 @@ type Problem = (&'static str, &'static str);
 const CREATE: &str = "create one with `symbolon identity new`";
 const NOT_ED25519: Problem = ("it is damaged, or not a plain Ed25519 key", CREATE);
 
+fn parse_any(bytes: &[u8], passphrase: impl FnOnce() -> io::Result<String>) -> Result<(Kind, Seed), Problem> {
+    let decoded = Zeroizing::new(text::decode_pem(bytes));
+    match Zeroizing::new(text::tidy(&decoded)).strip_prefix(COMMITTING_IDENTITY_HEADER) {
+        Some(digits) => Ok((Kind::Committing, parse_digits(digits)?)),
+        None => Ok((Kind::Plain, parse(bytes, passphrase)?)),
+    }
+}
+
+fn parse_digits(digits: &str) -> Result<Seed, Problem> {
+    let mut seed = Seed::default();
+    let decoded = hex::decode_to_slice(digits.trim(), seed.as_mut_slice());
+    decoded.map(|()| seed).map_err(|_| ("64 hexadecimal digits must follow its first line", CREATE))
+}
+
 fn parse(bytes: &[u8], passphrase: impl FnOnce() -> io::Result<String>) -> Result<Seed, Problem> {
     if let Ok(key) = SigningKey::from_pkcs8_der(bytes) {
         return Ok(key.to_bytes().into());
@@ -93,9 +143,7 @@ fn parse(bytes: &[u8], passphrase: impl FnOnce() -> io::Result<String>) -> Resul
     let decoded = Zeroizing::new(text::decode_pem(bytes));
     let text = Zeroizing::new(text::tidy(&decoded));
     if let Some(digits) = text.strip_prefix(IDENTITY_HEADER) {
-        let mut seed = Seed::default();
-        let decoded = hex::decode_to_slice(digits.trim(), seed.as_mut_slice());
-        return decoded.map(|()| seed).map_err(|_| ("64 hexadecimal digits must follow its first line", CREATE));
+        return parse_digits(digits);
     }
     if let Some(block) = up_to_footer(&text, "OPENSSH PRIVATE KEY") {
         return parse_openssh(block, passphrase);

@@ -73,7 +73,7 @@ pub fn parse(input: &[u8]) -> Result<[u8; 32], Error> {
     if text.lines().any(|line| line.starts_with("-----BEGIN ")) {
         return parse_pem(&text);
     }
-    if let Ok(key) = hex::FromHex::from_hex(text.trim()) {
+    if let Ok(key) = hex::FromHex::from_hex(split_opening(&text).0) {
         return Ok(key);
     }
     let other = |name: &str| Error::NotEd25519(format!("an {SSH_FORM} of the type {:?}", excerpt(name)));
@@ -84,11 +84,24 @@ pub fn parse(input: &[u8]) -> Result<[u8; 32], Error> {
     }
 }
 
+/// The word that precedes the opening in the public key file of a committing identity.
+pub const OPENING: &str = "opening";
+
+/// Splits the text of a public key file into the key and the opening that follows it, if the identity is committing.
+#[must_use]
+pub fn split_opening(text: &str) -> (&str, Option<&str>) {
+    match text.split_whitespace().collect::<Vec<_>>().as_slice() {
+        [key, OPENING, opening] => (key, Some(opening)),
+        _ => (text.trim(), None),
+    }
+}
+
 /// Whether an argument is meant as a key itself, not as the name of a file.
 #[must_use]
 pub fn is_inline(argument: &str) -> bool {
     let text = argument.trim();
-    let is_hex = text.len() >= 40 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let (digits, _) = split_opening(text);
+    let is_hex = digits.len() >= 40 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
     let is_line = text.split(' ').rev().skip(1).any(is_ssh_type);
     (is_hex || is_line || text.starts_with("----") || text.starts_with('{')) && !std::path::Path::new(argument).exists()
 }

@@ -17,8 +17,14 @@ pub const HIDDEN: &str = "(value hidden: it looks like a secret, but the path of
 /// First line of an identity file.
 pub const IDENTITY_HEADER: &str = "symbolon-identity-v1";
 
+/// First line of the file of an identity that commits to an ML-DSA key, as a strict cluster needs.
+pub const COMMITTING_IDENTITY_HEADER: &str = "symbolon-identity-v2";
+
 /// First line of a node's identity file that is sealed.
 pub const SEALED_IDENTITY_HEADER: &str = "symbolon-sealed-identity-v1";
+
+/// First line of a node's identity file that is sealed, if the identity commits to an ML-DSA key.
+pub const SEALED_COMMITTING_IDENTITY_HEADER: &str = "symbolon-sealed-identity-v2";
 
 /// Shortest run of hexadecimal or base64 characters that is treated as key material.
 const ENCODED_CHARS: usize = 32;
@@ -33,7 +39,7 @@ pub fn contains_secret(text: &str) -> bool {
         })
     };
     // In the oldest PEM form of an encrypted key, headers come before the base64.
-    ["PRIVATE KEY-----", IDENTITY_HEADER, "whsec_", "AGE-SECRET-KEY-", "AGE-SECRET-KEY-PQ-"]
+    ["PRIVATE KEY-----", IDENTITY_HEADER, COMMITTING_IDENTITY_HEADER, "whsec_", "AGE-SECRET-KEY-", "AGE-SECRET-KEY-PQ-"]
         .into_iter()
         .any(key_follows)
         || text.contains("Proc-Type: 4,ENCRYPTED")
@@ -115,6 +121,7 @@ mod tests {
         let seed = "9d61".repeat(16);
         for secret in [
             format!("{IDENTITY_HEADER}\n{seed}\n"),
+            format!("{COMMITTING_IDENTITY_HEADER}\n{seed}\n"),
             format!("/tmp/{IDENTITY_HEADER}\\n{seed}"),
             format!("-----BEGIN OPENSSH PRIVATE KEY-----\n{seed}"),
             format!("whsec_{seed}"),

@@ -32,12 +32,12 @@ use symbolon_protocol::state::records::STATE_VERSION;
 use symbolon_protocol::state::view::Check;
 use symbolon_rpc::anonymous::Meter;
 use symbolon_rpc::dispatch::{Dispatch, run_on};
-use symbolon_rpc::serve::{AcceptLimits, incoming, incoming_anonymous};
+use symbolon_rpc::serve::{AcceptLimits, Acceptor, incoming, incoming_anonymous};
+use symbolon_rpc::strict::Vouching;
 use symbolon_rpc::{serve as rpc_serve, tls};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio_rustls::TlsAcceptor;
 
 pub use self::check::{check, repair, show_seal};
 use self::data::DataDirectory;
@@ -338,8 +338,11 @@ async fn serve(
     let known = Peers::new(BTreeMap::new());
     let peer_tls = tls::peer_server_config(&identity, known.allowed()).map_err(|e| e.to_string())?;
     let client_tls = tls::client_server_config(&identity).map_err(|e| e.to_string())?;
+    let vouching = Vouching::of_node(&genesis, &identity);
+    let peer_acceptor = Acceptor::new(peer_tls, vouching.clone());
+    let client_acceptor = Acceptor::new(client_tls, vouching);
     let transport =
-        Links::new(&identity, cluster, arrival, PeerBoots::new(store.clone()), known.clone(), workers.clone());
+        Links::new(&identity, &genesis, arrival, PeerBoots::new(store.clone()), known.clone(), workers.clone());
     let transport = transport.map_err(|e| e.to_string())?;
     let overrides = Arc::new(AddressOverrides::new(config.peer_addresses.clone()));
     let scrubber = Arc::new(Scrubber::start(reloader.path(), &config, store.clone(), &vault));
@@ -367,7 +370,7 @@ async fn serve(
     let node = Node { core: core.clone(), control: Handle::current(), workers: workers.clone() };
     let peer_service = PeerService::server(known, cluster, arrival, node.clone());
     let peer_server = run_on(workers, async move {
-        let connections = incoming(peers, TlsAcceptor::from(peer_tls), limits);
+        let connections = incoming(peers, peer_acceptor, limits);
         rpc_serve::server().add_service(peer_service).serve_with_incoming(connections).await
     });
     let limits = AcceptLimits {
@@ -379,7 +382,7 @@ async fn serve(
     let client_service = ClientService::server(core.clone(), config.max_requests, Handle::current());
     let mut server = rpc_serve::server().layer(Meter).layer(Dispatch(Handle::current()));
     let client_server = run_on(workers, async move {
-        let connections = incoming_anonymous(clients, TlsAcceptor::from(client_tls), limits);
+        let connections = incoming_anonymous(clients, client_acceptor, limits);
         server.add_service(client_service).add_service(grpc_health).serve_with_incoming(connections).await
     });
     health::serve(config.health_socket.clone(), health_of(core.clone()))

@@ -7,8 +7,9 @@ use std::process::Command;
 use symbolon_files::{escape, input, output, secret};
 use symbolon_protocol::genesis::{Genesis, MemberRole};
 use symbolon_protocol::id::{ClusterId, NodeId};
+use symbolon_protocol::internal::strict::{follow_ticket_file, ticket_bytes, ticket_file};
 use symbolon_protocol::limits;
-use symbolon_protocol::membership::{Followed, JoinTicket};
+use symbolon_protocol::membership::Followed;
 
 use crate::account::as_owner;
 use crate::link::member_with;
@@ -83,7 +84,7 @@ pub fn join(join: &Join<'_>) -> Result<String, String> {
         }
         if join.ticket.is_some() {
             let path = config.data.join(TICKET);
-            let text = JoinTicket::of(&followed).to_file();
+            let text = ticket_file(&followed);
             let written = output::Output::new(&path).and_then(|file| file.write(text.as_bytes()));
             written.map_err(|error| format!("{}: {error}", path.display()))?;
         }
@@ -97,8 +98,8 @@ pub fn join(join: &Join<'_>) -> Result<String, String> {
 
 fn follow(ticket: &Path, genesis: &Genesis) -> Result<Followed, String> {
     let failed = |why: String| format!("{}: {why}", secret::show_path(ticket));
-    let text = input::read_lines(ticket, limits::TICKET_BYTES).map_err(|error| failed(error.to_string()))?;
-    JoinTicket::parse_file(&text).map_err(|error| failed(error.to_string()))?.follow(genesis).map_err(failed)
+    let text = input::read_lines(ticket, ticket_bytes(genesis)).map_err(|error| failed(error.to_string()))?;
+    follow_ticket_file(&text, genesis).map_err(failed)
 }
 
 /// Whether the node has this cluster's genesis file already. Another one is never replaced.

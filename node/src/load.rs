@@ -8,8 +8,8 @@ use symbolon_files::output::Output;
 use symbolon_protocol::genesis::{Genesis, Member};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::identity::{Identity, PublicKey};
-use symbolon_protocol::limits;
-use symbolon_protocol::membership::{Followed, JoinTicket};
+use symbolon_protocol::internal::strict::{follow_ticket_file, ticket_bytes, ticket_file};
+use symbolon_protocol::membership::Followed;
 
 use crate::account::as_owner;
 use crate::config::Config;
@@ -54,20 +54,19 @@ impl Loaded {
         if self.followed.version() == 0 {
             return Ok(());
         }
-        let text = JoinTicket::of(&self.followed).to_file();
+        let text = ticket_file(&self.followed);
         let written = Output::new(&path).and_then(|file| file.write(text.as_bytes()));
         written.map_err(|e| format!("{}: {e}", path.display()))
     }
 }
 
-/// The ticket that was given now, else in the configuration, else at an earlier start.
-fn read_ticket(config: &Config, given: Option<&Path>) -> Result<Option<JoinTicket>, String> {
+/// Follows the ticket that was given now, else in the configuration, else at an earlier start.
+fn follow_ticket(config: &Config, genesis: &Genesis, given: Option<&Path>) -> Result<Followed, String> {
     let kept = config.data.join(TICKET);
     let path = given.or(config.ticket.as_deref()).or_else(|| kept.exists().then_some(kept.as_path()));
-    let Some(path) = path else { return Ok(None) };
-    let text = read_lines(path, limits::TICKET_BYTES).map_err(|e| format!("{}: {e}", path.display()))?;
-    let ticket = JoinTicket::parse_file(&text).map_err(|e| format!("{}: {e}", path.display()))?;
-    Ok(Some(ticket))
+    let Some(path) = path else { return Ok(Followed::genesis(genesis)) };
+    let text = read_lines(path, ticket_bytes(genesis)).map_err(|e| format!("{}: {e}", path.display()))?;
+    follow_ticket_file(&text, genesis).map_err(|e| format!("{}: {e}", path.display()))
 }
 
 /// Reads everything; a join ticket is walked from genesis.
@@ -119,10 +118,7 @@ pub(crate) fn read_membership(
     ticket: Option<&Path>,
 ) -> Result<(Genesis, NodeId, Followed), String> {
     let genesis = read_genesis(&config.genesis)?;
-    let followed = match read_ticket(config, ticket)? {
-        Some(ticket) => ticket.follow(&genesis)?,
-        None => Followed::genesis(&genesis),
-    };
+    let followed = follow_ticket(config, &genesis, ticket)?;
     let joined = member_with(&followed.newest().members, key);
     let me = joined.or_else(|| member_with(&genesis.members, key)).ok_or_else(|| {
         format!(

@@ -14,6 +14,7 @@ use symbolon_node::{account, daemon, join, setup, split};
 use symbolon_protocol::genesis::Enrolment;
 use symbolon_protocol::id::{ClusterId, Name};
 use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::internal::strict::{Strictness, is_opening_of};
 
 /// A signature allocates many small things.
 #[cfg(feature = "jemalloc")]
@@ -220,6 +221,9 @@ struct InitArgs {
     /// Failure domain such as a rack or a site
     #[arg(long, default_value = "")]
     zone: String,
+    /// Give the node an identity that commits to an ML-DSA key, as a strict cluster needs (preview)
+    #[arg(long)]
+    strict: bool,
     #[command(flatten)]
     seal: SealArgs,
 }
@@ -241,6 +245,9 @@ struct GenesisArgs {
     /// Number of log entries between Raft snapshots
     #[arg(long)]
     checkpoint_entries: Option<u64>,
+    /// Make the cluster strict, so that breaking 256-bit curves gives nobody control of it; cannot be undone (preview)
+    #[arg(long)]
+    strict: bool,
     /// File to write
     #[arg(long, value_name = "FILE")]
     out: PathBuf,
@@ -266,6 +273,9 @@ struct DevArgs {
     /// Number of log entries between Raft snapshots
     #[arg(long)]
     checkpoint_entries: Option<u64>,
+    /// Make the cluster strict, so that breaking 256-bit curves gives nobody control of it (preview)
+    #[arg(long)]
+    strict: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -358,7 +368,7 @@ fn load_and_warn(path: &Path) -> Result<Config, String> {
 }
 
 fn init(args: InitArgs) -> Result<String, String> {
-    let InitArgs { dir, owner, name, peer, client, peer_bind, client_bind, metrics, zone, seal } = args;
+    let InitArgs { dir, owner, name, peer, client, peer_bind, client_bind, metrics, zone, strict, seal } = args;
     let init = setup::Init {
         directory: &dir,
         name,
@@ -369,6 +379,7 @@ fn init(args: InitArgs) -> Result<String, String> {
         metrics,
         zone,
         seal: seal.seal(warn)?.unwrap_or(Seal::KeyFile),
+        strictness: Strictness::from_flag(strict),
     };
     let line = match owner {
         Some(owner) => {
@@ -384,12 +395,13 @@ fn init(args: InitArgs) -> Result<String, String> {
 }
 
 fn genesis(args: GenesisArgs) -> Result<String, String> {
+    let strictness = Strictness::from_flag(args.strict);
     let mut administrators = BTreeMap::new();
     for admin in &args.admins {
         let pair = admin.split_once('=').ok_or_else(|| format!("`{admin}` is not NAME=PUBLIC-KEY"))?;
         let name = Name::new(pair.0).map_err(|e| e.to_string())?;
-        let key =
-            administrator_key(pair.1).map_err(|e| format!("administrator {name}: {}: {e}", escape::excerpt(pair.1)))?;
+        let key = administrator_key(pair.1, strictness)
+            .map_err(|e| format!("administrator {name}: {}: {e}", escape::excerpt(pair.1)))?;
         if administrators.insert(name.clone(), key).is_some_and(|other| other != key) {
             return Err(format!("administrator `{name}` is given twice: each key needs a name of its own"));
         }
@@ -403,7 +415,8 @@ fn genesis(args: GenesisArgs) -> Result<String, String> {
             || input::read_lines(Path::new(enrolment), input::SMALL_BYTES).map_err(|e| format!("{enrolment}: {e}"));
         lines.push(if Enrolment::is_line(enrolment) { enrolment.clone() } else { read()? });
     }
-    let genesis = setup::genesis(args.name, administrators, &lines, &args.learners, args.checkpoint_entries)?;
+    let genesis =
+        setup::genesis(args.name, administrators, &lines, &args.learners, args.checkpoint_entries, strictness)?;
     if is_stdio(&args.out) {
         let _ = writeln!(std::io::stderr(), "cluster {}", genesis.cluster_id());
         return Ok(genesis.to_file().trim_end().to_owned());
@@ -417,15 +430,23 @@ fn genesis(args: GenesisArgs) -> Result<String, String> {
     Ok(format!("cluster {}", genesis.cluster_id()))
 }
 
-fn administrator_key(argument: &str) -> Result<PublicKey, Box<dyn std::error::Error>> {
+fn administrator_key(argument: &str, strictness: Strictness) -> Result<PublicKey, Box<dyn std::error::Error>> {
     let is_inline = public_key::is_inline(argument);
     let bytes = if is_inline { argument.into() } else { input::read(Path::new(argument), input::SMALL_BYTES)? };
-    Ok(PublicKey::from_bytes(&public_key::parse(&bytes)?)?)
+    let key = PublicKey::from_bytes(&public_key::parse(&bytes)?)?;
+    let text = String::from_utf8_lossy(&bytes);
+    if strictness.is_strict() && !public_key::split_opening(&text).1.is_some_and(|text| is_opening_of(text, &key)) {
+        return Err(
+            "a strict cluster needs the whole .pub file of an identity from `symbolon identity new --strict`".into()
+        );
+    }
+    Ok(key)
 }
 
 fn dev(args: DevArgs) -> Result<String, String> {
-    let DevArgs { step, dir, nodes, base_port, hosts, checkpoint_entries } = args;
-    let dev = setup::Dev { directory: dir.clone(), nodes, base_port, hosts, checkpoint_entries };
+    let DevArgs { step, dir, nodes, base_port, hosts, checkpoint_entries, strict } = args;
+    let strictness = Strictness::from_flag(strict);
+    let dev = setup::Dev { directory: dir.clone(), nodes, base_port, hosts, checkpoint_entries, strictness };
     if step != Some(DevStep::Run) {
         setup::dev_init(&dev)?;
         say(&format!("source {}", escape::shell(dir.join("env"))));

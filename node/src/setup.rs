@@ -7,11 +7,13 @@ use std::path::{Path, PathBuf};
 
 use rand_core::{OsRng, RngCore as _};
 use symbolon_files::config::address;
-use symbolon_files::{escape, identity, input, output, secret};
+use symbolon_files::{escape, input, output, secret};
 use symbolon_protocol::genesis::{Enrolment, Genesis, Member, MemberRole, NO_CLUSTER};
 use symbolon_protocol::id::{Name, NodeId, StoreId};
 use symbolon_protocol::identity::{Domain, Identity, PublicKey};
+use symbolon_protocol::internal::strict::{CommittingKey, Strictness, enrolment_line, parse_enrolment};
 use symbolon_protocol::limits;
+use symbolon_rpc::identity_file;
 
 use crate::config::{AuditConfig, Config, LogFormat, MetricsConfig, SealMethod, SigningConfig};
 use crate::seal::{IdentityFile, Seal};
@@ -31,7 +33,7 @@ fn at(path: &Path, what: impl std::fmt::Display) -> String {
 /// # Errors
 /// When the file exists or cannot be written.
 pub fn write_identity(path: &Path, identity: &Identity) -> Result<(), String> {
-    identity::create(path, identity.expose_seed()).map_err(|e| at(path, e))
+    identity_file::create(path, identity).map_err(|e| at(path, e))
 }
 
 /// Reads an identity.
@@ -39,7 +41,7 @@ pub fn write_identity(path: &Path, identity: &Identity) -> Result<(), String> {
 /// # Errors
 /// When others may read the file, or it holds something else.
 pub fn read_identity(path: &Path) -> Result<Identity, String> {
-    identity::read(path).map(|seed| Identity::from_seed(&seed)).map_err(|error| match error.hint {
+    identity_file::read(path).map_err(|error| match error.hint {
         // Other hints advise a new identity, which would not be this node's.
         Some(hint) if error.is_exposed => format!("{}: run {hint}", error.message),
         _ => error.message,
@@ -93,6 +95,8 @@ pub struct Init<'a> {
     pub zone: String,
     /// How it is sealed. Paths in it are absolute.
     pub seal: Seal,
+    /// Whether it can join a strict cluster.
+    pub strictness: Strictness,
 }
 
 impl Init<'_> {
@@ -149,7 +153,7 @@ pub fn init(init: &Init<'_>) -> Result<String, String> {
     }
     // The seal first: a missing passphrase or device then leaves no file behind.
     let seal_key = init.seal.create(&directory.join(init.seal.method().file_name()))?;
-    let identity = Identity::generate(&mut OsRng);
+    let identity = init.strictness.generate(&mut OsRng);
     IdentityFile::create(&directory.join("identity"), &identity, init.seal.covers_identity().then_some(&seal_key))?;
     let mut config = Config {
         genesis: "genesis".into(),
@@ -195,7 +199,8 @@ pub fn init(init: &Init<'_>) -> Result<String, String> {
     let store = StoreId::from_bytes(store);
     write_new(&directory.join(STORE_ID), &format!("{store}\n"))?;
     let signature = identity.sign(Domain::Enrolment, &NO_CLUSTER, &Enrolment::payload(&member, store));
-    let line = Enrolment { member, store, signature }.to_line();
+    let opening = CommittingKey::of(&identity).map(|key| key.opening());
+    let line = enrolment_line(&Enrolment { member, store, signature }, opening);
     let saved = directory.join(ENROLMENT);
     let written = output::Output::new(&saved).and_then(|file| file.write(format!("{line}\n").as_bytes()));
     written.map_err(|e| at(&saved, e))?;
@@ -241,10 +246,18 @@ pub fn genesis(
     lines: &[String],
     learners: &[Name],
     checkpoint_entries: Option<u64>,
+    strictness: Strictness,
 ) -> Result<Genesis, String> {
     let mut members = BTreeMap::new();
     for (line, number) in lines.iter().zip(1u16..) {
-        let mut member = Enrolment::parse(line).map_err(|e| format!("enrolment line {number}: {e}"))?.member;
+        let (Enrolment { mut member, .. }, of_node) =
+            parse_enrolment(line).map_err(|e| format!("enrolment line {number}: {e}"))?;
+        if strictness.is_strict() && !of_node.is_strict() {
+            return Err(format!(
+                "node `{}` cannot join a strict cluster: create it again with `symbolond init --strict`",
+                member.name
+            ));
+        }
         if learners.contains(&member.name) {
             member.role = MemberRole::Learner;
         }
@@ -257,7 +270,7 @@ pub fn genesis(
     let mut salt = [0; 16];
     OsRng.fill_bytes(&mut salt);
     let checkpoint_entries = checkpoint_entries.unwrap_or(limits::CHECKPOINT_ENTRIES);
-    let genesis = Genesis { name, members, administrators, checkpoint_entries, salt };
+    let genesis = Genesis { name, members, administrators, checkpoint_entries, salt: strictness.salt(salt) };
     genesis.check().map_err(|e| e.to_string())?;
     Ok(genesis)
 }
@@ -280,6 +293,8 @@ pub struct Dev {
     pub hosts: Vec<String>,
     /// Entries between two checkpoints.
     pub checkpoint_entries: Option<u64>,
+    /// Whether the cluster must be strict. An existing one may be so anyway.
+    pub strictness: Strictness,
 }
 
 impl Dev {
@@ -312,6 +327,7 @@ impl Dev {
             ("--nodes", self.nodes.is_some_and(|nodes| usize::from(nodes) != genesis.members.len())),
             ("--base-port", self.base_port.is_some() && is_elsewhere),
             ("--hosts", !self.hosts.is_empty() && is_elsewhere),
+            ("--strict", self.strictness.is_strict() && !Strictness::of(&genesis).is_strict()),
             ("--checkpoint-entries", self.checkpoint_entries.is_some_and(|count| count != genesis.checkpoint_entries)),
         ];
         let other: Vec<&str> = other.iter().filter(|(_, differs)| *differs).map(|(option, _)| *option).collect();
@@ -367,15 +383,16 @@ pub fn dev_init(dev: &Dev) -> Result<(), String> {
             metrics: None,
             zone,
             seal: Seal::KeyFile,
+            strictness: dev.strictness,
         })?);
     }
-    let admin = Identity::generate(&mut OsRng);
+    let admin = dev.strictness.generate(&mut OsRng);
     let admin_directory = dev.directory.join("admin");
     std::fs::create_dir_all(&admin_directory).map_err(|e| at(&admin_directory, e))?;
     write_identity(&admin_directory.join("identity"), &admin)?;
     let administrators = BTreeMap::from([(Name::new("admin").map_err(|e| e.to_string())?, admin.public())]);
     let name = Name::new("dev").map_err(|e| e.to_string())?;
-    let genesis = genesis(name, administrators, &lines, &learners, dev.checkpoint_entries)?;
+    let genesis = genesis(name, administrators, &lines, &learners, dev.checkpoint_entries, dev.strictness)?;
     for member in genesis.members.values() {
         write_new(&dev.directory.join(member.name.as_str()).join("genesis"), &genesis.to_file())?;
     }
@@ -420,7 +437,7 @@ mod tests {
         // What is there is run as it is: whoever wants something else is told so.
         let asked = |nodes, base_port, checkpoint_entries| {
             let asked =
-                Dev { directory: dev.directory.clone(), nodes, base_port, hosts: Vec::new(), checkpoint_entries };
+                Dev { directory: dev.directory.clone(), nodes, base_port, checkpoint_entries, ..Dev::default() };
             asked.existing().map(|found| found.unwrap().members.len())
         };
         assert_eq!(asked(None, None, None), Ok(3));
@@ -449,7 +466,14 @@ mod tests {
         let base_port = None;
         let hosts = Vec::new();
         let checkpoint_entries = None;
-        let dev = Dev { directory: directory.path().join("c"), nodes: Some(9), base_port, hosts, checkpoint_entries };
+        let dev = Dev {
+            directory: directory.path().join("c"),
+            nodes: Some(9),
+            base_port,
+            hosts,
+            checkpoint_entries,
+            ..Dev::default()
+        };
         dev_init(&dev).unwrap();
         let genesis = std::fs::read_to_string(dev.directory.join("node9/genesis")).unwrap();
         let genesis = Genesis::parse_file(&genesis).unwrap();
@@ -472,6 +496,7 @@ mod tests {
             metrics: None,
             zone: String::new(),
             seal: Seal::KeyFile,
+            strictness: Strictness::Off,
         });
         let enrolment = Enrolment::parse(&line.unwrap()).unwrap();
         assert_eq!(read_store_id(&node.join(STORE_ID)).unwrap(), Some(enrolment.store));

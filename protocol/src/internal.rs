@@ -134,9 +134,29 @@ pub mod rsa_generation {
     pub use crate::state::keys::rsa_jobs::{RsaGeneration, RsaProgress, generation, staged_size};
 }
 
-/// Identities that commit to an ML-DSA key, and their vouchers.
+/// Strict clusters: identities that commit to an ML-DSA key, their vouchers, and where those are checked.
 pub mod strict {
-    pub use crate::base::identity::voucher::{Statement, Voucher, VoucherError, committing_identity};
+    pub use crate::api::strict::{
+        Binding, End, PREAMBLE_BYTES, signatures_of_call, signatures_of_envelope, signatures_of_work,
+    };
+    pub use crate::base::identity::committing::{
+        CommittingKey, Opening, OwnSignature, committing_identity, forging_identity, reproducible_identity,
+    };
+    pub use crate::base::identity::voucher::{
+        Signed, VOUCHER_SIGNATURES, Voucher, VoucherError, Vouchers, is_unvouched,
+    };
+    pub use crate::command::membership::vouched::{
+        chain_on_curve, follow_on_curve, follow_ticket_file, take_links, ticket_bytes, ticket_file,
+    };
+    pub use crate::command::vouched::{VOUCHED_ENTRY_BYTES, VouchedEntry, signatures_of_request, unwrap, wrap};
+    pub use crate::format::v5::enrolment::{enrolment_line, is_opening_of, opening_text, parse_enrolment};
+    pub use crate::format::v5::strictness::Strictness;
+    pub use crate::holder::fresh::vouched::{
+        ActivationProof, ProofError, activation_leaf, check_began, check_report_vouchers, claim_of_request,
+    };
+    pub use crate::state::cluster::strict::{
+        check_entry_vouchers, check_strict_command, identity_of, link_vouchers, signatures_of_payload,
+    };
 }
 
 /// The additional keys and the stored certificates of PKI mounts.

@@ -18,6 +18,7 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 use tonic::transport::{Channel, Endpoint, Uri};
 
 use crate::serve::{CONNECTION_WINDOW_BYTES, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, STREAM_WINDOW_BYTES};
+use crate::strict::{ALPN_STRICT, Vouching};
 use crate::tls::{self, SERVER_NAME};
 
 /// The wait for a name that has never resolved. glibc waits 5 s for each silent name server.
@@ -177,6 +178,20 @@ pub fn observed_channel(
     connect_timeout: Duration,
     on_connect: impl Fn(PublicKey) + Clone + Send + 'static,
 ) -> Channel {
+    vouched_channel(address, config, None, connect_timeout, on_connect)
+}
+
+/// An [`observed_channel`] to a node that must vouch for each connection, if its cluster is strict.
+pub fn vouched_channel(
+    address: String,
+    mut config: Arc<ClientConfig>,
+    vouching: Option<Vouching>,
+    connect_timeout: Duration,
+    on_connect: impl Fn(PublicKey) + Clone + Send + 'static,
+) -> Channel {
+    if vouching.is_some() {
+        Arc::make_mut(&mut config).alpn_protocols = vec![ALPN_STRICT.to_vec()];
+    }
     let connector = TlsConnector::from(config);
     let address: Arc<str> = address.into();
     // The address is the connector's business. The scheme is "http" because tonic would want its own TLS for "https".
@@ -190,8 +205,12 @@ pub fn observed_channel(
             let address = Arc::clone(&address);
             let connector = connector.clone();
             let on_connect = on_connect.clone();
+            let vouching = vouching.clone();
             async move {
-                let stream = connect(&address, &connector, connect_timeout).await?;
+                let mut stream = connect(&address, &connector, connect_timeout).await?;
+                if let Some(vouching) = vouching {
+                    timeout(connect_timeout, vouching.dial(&mut stream)).await??;
+                }
                 let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
                 on_connect(tls::peer_key(certificates).map_err(io::Error::other)?);
                 io::Result::Ok(TokioIo::new(stream))

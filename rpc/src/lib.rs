@@ -3,9 +3,11 @@
 //! - [`v1`]: messages and services generated from `proto/symbolon/v1` for clients and for peers.
 //! - [`tls`]: certificates made from node identities, pinned in both directions; TLS 1.3 only, post-quantum between
 //!   nodes.
+//! - [`identity_file`]: the files of the identities that nodes and clients present.
 //! - [`serve`]: an accept loop with timeouts and limits.
 //! - [`anonymous`]: the memory budget of connections that have not authenticated.
 //! - [`connect`]: name resolution, and the channel for clients and peers.
+//! - [`strict`]: the preamble by which a node of a strict cluster vouches for a connection.
 //! - [`stream`]: the server side of streamed signing requests.
 //! - [`dispatch`]: calls that run on another runtime than their connection.
 //! - [`bootstrap`]: how a caller without the genesis file shows that it knows the cluster id.
@@ -38,9 +40,11 @@ pub mod connect;
 pub mod convert;
 pub mod dispatch;
 pub mod http;
+pub mod identity_file;
 pub mod scrub;
 pub mod serve;
 pub mod stream;
+pub mod strict;
 pub mod tls;
 
 /// Oldest protocol version that this release speaks, to clients and to peers.

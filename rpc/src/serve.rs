@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use rustls::ServerConfig;
 use symbolon_protocol::identity::PublicKey;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
@@ -26,6 +27,7 @@ use tonic::transport::server::Connected;
 
 use crate::anonymous::{self, Account, Admission, Budget};
 pub use crate::connect::{channel, listens};
+use crate::strict::{ALPN_STRICT, Vouching};
 use crate::tls::{self, ALPN_H2};
 
 /// How long a connection may be idle before an HTTP/2 keepalive ping is sent.
@@ -70,10 +72,50 @@ pub struct PeerInfo {
     pub remote: SocketAddr,
     /// The identity key that the other side proved; none on the listener for clients.
     pub peer: Option<PublicKey>,
+    /// Whether this node has vouched for the connection, as in a strict cluster.
+    pub is_vouched: bool,
     /// What the connection is charged to until it authenticates.
     pub account: Account,
     /// The permits for streamed requests. All of a connection's streams share them, so opening more streams gains none.
     pub(crate) permits: Arc<Semaphore>,
+}
+
+/// How a listener takes a connection: by a TLS handshake and, in a strict cluster, by preambles.
+#[derive(Clone)]
+pub struct Acceptor {
+    tls: TlsAcceptor,
+    vouching: Option<Vouching>,
+}
+
+impl Acceptor {
+    /// In a strict cluster, a client may still connect without the preamble, to fetch the genesis file. A peer may not.
+    #[must_use]
+    pub fn new(mut config: Arc<ServerConfig>, vouching: Option<Vouching>) -> Self {
+        if vouching.is_some() {
+            Arc::make_mut(&mut config).alpn_protocols.insert(0, ALPN_STRICT.to_vec());
+        }
+        Self { tls: config.into(), vouching }
+    }
+
+    async fn accept(&self, tcp: TcpStream) -> io::Result<(TlsStream<TcpStream>, Option<PublicKey>)> {
+        tcp.set_nodelay(true)?;
+        let mut tls = self.tls.accept(tcp).await?;
+        let (_, session) = tls.get_ref();
+        let peer = session.peer_certificates().map(tls::peer_key).transpose().map_err(io::Error::other)?;
+        let is_plain_http = session.alpn_protocol() == Some(ALPN_H2);
+        match &self.vouching {
+            Some(vouching) if peer.is_some() || !is_plain_http => vouching.accept(&mut tls, peer).await?,
+            _ if is_plain_http => {}
+            _ => return Err(io::Error::other("the client did not negotiate HTTP/2 (h2)")),
+        }
+        Ok((tls, peer))
+    }
+}
+
+impl From<TlsAcceptor> for Acceptor {
+    fn from(tls: TlsAcceptor) -> Self {
+        Self { tls, vouching: None }
+    }
 }
 
 /// Accepts connections on `listener`, and yields those whose TLS handshake has finished. The stream yields no errors,
@@ -82,11 +124,11 @@ pub struct PeerInfo {
 /// Call it inside a tokio runtime.
 pub fn incoming(
     listener: TcpListener,
-    acceptor: TlsAcceptor,
+    acceptor: impl Into<Acceptor>,
     limits: AcceptLimits,
 ) -> impl Stream<Item = io::Result<Conn>> + Send + Unpin {
     let (ready, connections) = mpsc::channel(1);
-    tokio::spawn(accept_loop(listener, acceptor, limits, ready));
+    tokio::spawn(accept_loop(listener, acceptor.into(), limits, ready));
     ReceiverStream::new(connections)
 }
 
@@ -95,7 +137,7 @@ pub fn incoming(
 /// layer.
 pub fn incoming_anonymous(
     listener: TcpListener,
-    acceptor: TlsAcceptor,
+    acceptor: impl Into<Acceptor>,
     limits: AcceptLimits,
 ) -> impl Stream<Item = io::Result<Conn>> + Send + Unpin {
     // Handshakes take up to half of the connections, which leaves a quarter to authenticated clients.
@@ -109,7 +151,7 @@ pub fn incoming_anonymous(
 
 async fn accept_loop(
     listener: TcpListener,
-    acceptor: TlsAcceptor,
+    acceptor: Acceptor,
     limits: AcceptLimits,
     ready: mpsc::Sender<io::Result<Conn>>,
 ) {
@@ -181,7 +223,7 @@ impl Handshakes {
 /// Turns an accepted TCP connection into a TLS connection for the server.
 #[derive(Clone)]
 struct Handshaker {
-    acceptor: TlsAcceptor,
+    acceptor: Acceptor,
     identities: Arc<Sources<[u8; 32]>>,
     deadline: Duration,
     ready: mpsc::Sender<io::Result<Conn>>,
@@ -190,13 +232,14 @@ struct Handshaker {
 impl Handshaker {
     /// Performs the TLS handshake, applies the limit per identity, and passes the connection to the server.
     async fn admit(self, tcp: TcpStream, remote: SocketAddr, slot: OwnedSemaphorePermit, source: Source<IpAddr>) {
-        let (tls, peer) = match handshake(tcp, &self.acceptor, self.deadline).await {
-            Ok(done) => done,
-            Err(error) => {
-                tracing::debug!(%remote, %error, "connection handshake failed");
-                return;
-            }
-        };
+        let (tls, peer) =
+            match timeout(self.deadline, self.acceptor.accept(tcp)).await.map_err(io::Error::from).flatten() {
+                Ok(done) => done,
+                Err(error) => {
+                    tracing::debug!(%remote, %error, "connection handshake failed");
+                    return;
+                }
+            };
         // One member must not use up the connections that the others need.
         let identity = peer.map(|peer| self.identities.enter(*peer.as_bytes()));
         if identity.as_ref().is_some_and(Option::is_none) {
@@ -204,9 +247,11 @@ impl Handshaker {
             return;
         }
         let preface = Preface { missing: PREFACE_BYTES, deadline: Box::pin(sleep(self.deadline)) };
+        let is_vouched = tls.get_ref().1.alpn_protocol() == Some(ALPN_STRICT);
+        let permits = Arc::new(Semaphore::new(STREAMED));
         let connection = Conn {
             tls,
-            info: PeerInfo { remote, peer, account: Account::default(), permits: Arc::new(Semaphore::new(STREAMED)) },
+            info: PeerInfo { remote, peer, is_vouched, account: Account::default(), permits },
             admission: Admission::Admitted,
             preface: Some(preface),
             _slot: slot,
@@ -216,21 +261,6 @@ impl Handshaker {
         // Fails only when the server has stopped.
         let _ = self.ready.send(Ok(connection)).await;
     }
-}
-
-async fn handshake(
-    tcp: TcpStream,
-    acceptor: &TlsAcceptor,
-    deadline: Duration,
-) -> io::Result<(TlsStream<TcpStream>, Option<PublicKey>)> {
-    tcp.set_nodelay(true)?;
-    let tls = timeout(deadline, acceptor.accept(tcp)).await??;
-    let (_, session) = tls.get_ref();
-    if session.alpn_protocol() != Some(ALPN_H2) {
-        return Err(io::Error::other("the client did not negotiate HTTP/2 (h2)"));
-    }
-    let peer = session.peer_certificates().map(tls::peer_key).transpose().map_err(io::Error::other)?;
-    Ok((tls, peer))
 }
 
 /// Counts and limits the open connections of each source address, or of each identity.

@@ -9,13 +9,12 @@
 //! Clients that cannot pin an Ed25519 key get a P-256 certificate that the identity signed: see [`trust_anchor`].
 
 mod authority;
+mod signer;
 
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use ed25519_dalek::Signer as _;
-use ed25519_dalek::pkcs8::EncodePrivateKey as _;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, WantsClientCert};
 use rustls::crypto::aws_lc_rs::{cipher_suite, default_provider, kx_group};
@@ -33,6 +32,7 @@ use symbolon_protocol::identity::{Identity, PublicKey};
 
 use self::authority::Certificates;
 pub use self::authority::{MEMBER_NAME, trust_anchor};
+use self::signer::IdentitySigner;
 
 /// The name in every pinned certificate and in the hello of every client that pins. It identifies nobody.
 pub const SERVER_NAME: &str = "symbolon-node";
@@ -98,34 +98,6 @@ impl From<rustls::Error> for TlsError {
     }
 }
 
-/// Signs the certificate. rcgen's own key type would keep a copy of the secret that nothing wipes.
-struct CertificateSigner {
-    key: ed25519_dalek::SigningKey,
-    public: [u8; 32],
-}
-
-impl CertificateSigner {
-    fn new(identity: &Identity) -> Self {
-        let key = ed25519_dalek::SigningKey::from_bytes(identity.expose_seed());
-        Self { key, public: *identity.public().as_bytes() }
-    }
-}
-
-impl rcgen::PublicKeyData for CertificateSigner {
-    fn der_bytes(&self) -> &[u8] {
-        &self.public
-    }
-    fn algorithm(&self) -> &'static rcgen::SignatureAlgorithm {
-        &rcgen::PKCS_ED25519
-    }
-}
-
-impl rcgen::SigningKey for CertificateSigner {
-    fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
-        Ok(self.key.sign(message).to_bytes().to_vec())
-    }
-}
-
 /// The parameters that all certificates share. The dates are fixed and far apart: membership decides whether a key is
 /// trusted, not the clock.
 fn parameters(common_name: &str, dns_names: Vec<String>) -> Result<rcgen::CertificateParams, TlsError> {
@@ -140,13 +112,20 @@ fn parameters(common_name: &str, dns_names: Vec<String>) -> Result<rcgen::Certif
 /// The certificate and TLS key of an identity; the same identity always gives the same two.
 ///
 /// # Errors
-/// [`TlsError::Certificate`] or [`TlsError::PrivateKey`] when encoding fails; no identity is known for which it does.
+/// [`TlsError::PrivateKey`] for an identity of a strict cluster, whose key PKCS#8 cannot express.
 pub fn certificate(identity: &Identity) -> Result<(CertificateDer<'static>, PrivateKeyDer<'static>), TlsError> {
-    let signer = CertificateSigner::new(identity);
-    let certificate = parameters(SERVER_NAME, vec![SERVER_NAME.to_owned()])?.self_signed(&signer)?.der().clone();
+    let signer = IdentitySigner::new(identity);
+    Ok((self_signed(&signer)?, signer.to_pkcs8().ok_or(TlsError::PrivateKey)?))
+}
 
-    let secret = signer.key.to_pkcs8_der().map_err(|_| TlsError::PrivateKey)?;
-    Ok((certificate, PrivateKeyDer::Pkcs8(secret.as_bytes().to_vec().into())))
+fn self_signed(signer: &IdentitySigner) -> Result<CertificateDer<'static>, TlsError> {
+    Ok(parameters(SERVER_NAME, vec![SERVER_NAME.to_owned()])?.self_signed(signer)?.der().clone())
+}
+
+/// The certificate of an identity, with the identity as the signer of its handshakes.
+fn certified_key(identity: &Identity) -> Result<Arc<CertifiedKey>, TlsError> {
+    let signer = IdentitySigner::new(identity);
+    Ok(Arc::new(CertifiedKey::new(vec![self_signed(&signer)?], Arc::new(signer))))
 }
 
 /// The identity key of the other side, from the certificates that it showed.
@@ -324,8 +303,7 @@ pub fn peer_server_config(identity: &Identity, allowed: Allowed) -> Result<Arc<S
     let builder = ServerConfig::builder_with_provider(provider(BETWEEN_NODES)?)
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(Arc::new(PinnedKeys::new(allowed)?));
-    let (certificate, key) = certificate(identity)?;
-    Ok(finish_server(builder.with_single_cert(vec![certificate], key)?))
+    Ok(finish_server(builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(certified_key(identity)?)))))
 }
 
 /// The certificate and key that a node presents to the peers that it dials, including those that join later.
@@ -338,9 +316,7 @@ impl PeerCredentials {
     /// # Errors
     /// [`TlsError`] when the certificate cannot be made.
     pub fn new(identity: &Identity) -> Result<Self, TlsError> {
-        let (certificate, key) = certificate(identity)?;
-        let certified = CertifiedKey::from_der(vec![certificate], key, &*provider(BETWEEN_NODES)?)?;
-        Ok(Self(Arc::new(certified)))
+        certified_key(identity).map(Self)
     }
 
     /// The TLS configuration for a connection to another node, which must be exactly `expected`.

@@ -13,6 +13,7 @@ use rand_core::OsRng;
 use serde_json::Value;
 use symbolon_protocol::genesis::{Genesis, Member};
 use symbolon_protocol::identity::{Identity, PublicKey};
+use symbolon_protocol::internal::strict::Strictness;
 use tempfile::TempDir;
 
 use crate::cli::{Cli, public_key, run};
@@ -348,7 +349,7 @@ impl Cluster {
     /// When the file cannot be written.
     #[must_use]
     pub fn new_identity(&self, file: &str) -> (PathBuf, Identity) {
-        let identity = Identity::generate(&mut OsRng);
+        let identity = Strictness::of(self.genesis()).generate(&mut OsRng);
         let path = self.scratch(file);
         symbolon_client::keyfile::create(&path, &identity).expect("an identity file");
         (path, identity)
@@ -434,11 +435,17 @@ fn is_reachable(status: &Value, node: usize) -> bool {
         .is_some_and(|nodes| nodes.iter().any(|one| one["name"] == *name && one["reachable"] == true))
 }
 
+/// If this variable is set, every cluster is strict.
+const STRICT: &str = "SYMBOLON_TEST_STRICT";
+
 /// `symbolond dev init` on ports that nobody uses.
 fn dev_init(slot: &Slot, count: usize, arguments: &[&str], root: &Path) {
     let base = slot.ports(10 * (u16::try_from(count).expect("a small cluster") + 1));
     let mut command = Command::new(binary("symbolond"));
     command.args(["dev", "init", "--nodes", &count.to_string(), "--base-port", &base.to_string(), "--dir"]).arg(root);
+    if std::env::var_os(STRICT).is_some() && !arguments.contains(&"--strict") {
+        command.arg("--strict");
+    }
     command.args(arguments).current_dir(workspace());
     let output = run(&mut command, b"", INIT);
     assert!(output.code == 0, "dev init failed\n{output}");

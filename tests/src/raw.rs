@@ -193,6 +193,7 @@ fn call(request: &SignedRequest) -> v1::Call {
         all_commands: false,
         state_version: 0,
         current: None,
+        vouchers: Default::default(),
     }
 }
 

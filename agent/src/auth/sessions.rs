@@ -9,6 +9,7 @@ use hmac::{Hmac, Mac as _};
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 use symbolon_protocol::identity::Identity;
+use symbolon_protocol::internal::strict::Strictness;
 use symbolon_protocol::wire::{Bytes, encode};
 use zeroize::Zeroizing;
 
@@ -121,7 +122,11 @@ impl Minter {
     }
 
     fn identity(&self, purpose: Purpose, nonce: &[u8]) -> Identity {
-        Identity::from_seed(&mac(&self.key, &[b"identity", purpose.name().as_bytes(), nonce]))
+        self.strictness().identity(&mac(&self.key, &[b"identity", purpose.name().as_bytes(), nonce]))
+    }
+
+    pub(crate) fn strictness(&self) -> Strictness {
+        Strictness::of(self.owner.client().trust().genesis())
     }
 
     /// The PKCE verifier of a sign-in, which any agent with this broker can finish.

@@ -20,6 +20,7 @@ use crate::keys::create::roster::PlanOptions;
 use crate::transport::client::Client;
 use crate::transport::link::Link;
 use crate::transport::link::rpc::Audit;
+use crate::trust::Basis;
 use crate::trust::{Trust, bad, read};
 
 /// A checkpoint whose signature was checked.
@@ -37,7 +38,11 @@ impl Trust {
     /// The key of the log: certified under the one name that only this key has.
     pub(crate) fn check_log_key(&self, certificate: &KeyCertificate) -> Result<VerifierKey, Refusal> {
         let core = &certificate.core;
-        let certified = self.check_certificate(certificate, &core.key, &log_key_name()?, core.version)?;
+        let name = log_key_name()?;
+        // The log key is on the curve, and is also verified offline.
+        let certified = self.check_on(Basis::Signatures, certificate, &core.key, &name, core.version)?;
+        let certified = certified.ed25519().ok_or_else(|| bad("shows a log key that is no Ed25519 key"))?;
+        self.note_served(&core.key, core.version);
         Ok(VerifierKey::of_log(&self.cluster(), certified.public_key))
     }
 

@@ -7,6 +7,7 @@
 //!
 //! Only its owner may read it: it is made with mode 0600, and refused when others can read it. Beside it stands a file with
 //! the public key, which is for everybody. [`load`] also reads OpenSSH and PKCS#8 Ed25519 private keys.
+//! The file of an identity for a strict cluster begins with `symbolon-identity-v2`.
 
 use std::ffi::OsString;
 use std::fs::DirBuilder;
@@ -15,9 +16,11 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use symbolon_files::secret::{IDENTITY_HEADER, is_secret, show_path};
-use symbolon_files::{identity, input, is_stdio, output};
+use symbolon_files::{input, is_stdio, output, public_key};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::identity::Identity;
+use symbolon_protocol::internal::strict::{CommittingKey, opening_text};
+use symbolon_rpc::identity_file;
 use zeroize::Zeroizing;
 
 use crate::base::directories::config_file;
@@ -43,9 +46,12 @@ pub fn create(path: &Path, identity: &Identity) -> Result<(), Error> {
         let made = DirBuilder::new().recursive(true).mode(0o700).create(directory);
         made.map_err(|error| Error::file("make the directory", directory, &error))?;
     }
-    identity::create(path, identity.expose_seed()).map_err(|error| not_created(path, &error))?;
-    let line = format!("{}\n", identity.public());
-    output::create_new(&public, 0o644, line.as_bytes()).map_err(|error| not_created(&public, &error))
+    identity_file::create(path, identity).map_err(|error| not_created(path, &error))?;
+    let mut text = format!("{}\n", identity.public());
+    if let Some(key) = CommittingKey::of(identity) {
+        text += &format!("{} {}\n", public_key::OPENING, opening_text(key.opening()));
+    }
+    output::create_new(&public, 0o644, text.as_bytes()).map_err(|error| not_created(&public, &error))
 }
 
 /// The file with the public key of the identity in `path`: its name with `.pub` appended.
@@ -77,7 +83,7 @@ pub fn load(path: &Path) -> Result<Identity, Error> {
     {
         return Err(Error::file("read the identity", path, &error).with_hint(HINT));
     }
-    identity::read(path).map(|seed| Identity::from_seed(&seed)).map_err(|error| {
+    identity_file::read(path).map_err(|error| {
         explain_form(path).unwrap_or_else(|| {
             Error::new(ErrorCode::LocalFile, error.message).with_hint(error.hint.as_deref().unwrap_or(HINT))
         })

@@ -155,7 +155,8 @@ impl Client {
         Ok(MembershipChange { version, index: committed.index, request_id, enforcement: committed.enforcement })
     }
 
-    /// The join ticket of a new node: the chain of membership changes up to at least `version`.
+    /// The join ticket of a new node: the chain of membership changes up to at least `version`. It lacks the vouchers that
+    /// the node of a strict cluster needs: `symbolon member add` writes a ticket that has them.
     ///
     /// # Errors
     /// `deadline_exceeded` when no node shows so many, and the [general errors](Client#the-error-table) of a read.

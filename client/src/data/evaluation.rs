@@ -10,10 +10,11 @@ use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::evaluate::{self, Contribution, Flaw, Item, Operation, Output, Session, logged_context};
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, Name, NodeId, RequestId};
 use symbolon_protocol::internal::envelope::{Enclosed, Proved, Recipient, needs_envelope};
+use symbolon_protocol::internal::strict::{OwnSignature, Vouchers};
 use symbolon_protocol::payload;
 use symbolon_protocol::request::{EvaluateCommand, MessageDigest, SignedRequest, VersionSelector};
 use symbolon_protocol::wire::Bytes;
-use symbolon_rpc::convert::from_status;
+use symbolon_rpc::convert::{from_status, to_status};
 use symbolon_rpc::v1;
 use tonic::Status;
 
@@ -98,8 +99,19 @@ impl Client {
         let (body, signed) = self.sign_request(payload::RAW, session.command().into(), target, digests)?;
         let request = (body.request_id, signed.digest());
         let known = self.key_cache().certified(key, version);
-        let exchange =
-            Exchange { client: self, session, recipient, signed, items, request, key, version, known: known.clone() };
+        let unvouched = self.unvouched(&signed)?;
+        let exchange = Exchange {
+            client: self,
+            session,
+            recipient,
+            signed,
+            unvouched,
+            items,
+            request,
+            key,
+            version,
+            known: known.clone(),
+        };
         let holders = known.as_ref().map(|known| known.core.holders.as_slice());
         let evaluated = self.call_preferring(exchange, holders.unwrap_or_default(), |checked| checked).await;
         evaluated.map_err(|refusal| Error::from(refusal).of_request(request.0))
@@ -118,6 +130,8 @@ struct Exchange<'a> {
     /// The keys for the request's replies, if it can go in an envelope.
     recipient: Option<Arc<Recipient>>,
     signed: SignedRequest,
+    /// In a strict cluster, the signatures of the request.
+    unvouched: Vec<OwnSignature>,
     items: Vec<Bytes>,
     request: (RequestId, Digest),
     key: KeyId,
@@ -194,11 +208,18 @@ impl Exchange<'_> {
         if let Some(recipient) = recipient.clone() {
             let excluded = excluded.iter().copied().collect();
             let enclosed = Enclosed { request, items, known_certificate, excluded, asks_everyone };
-            let letter = Letter { enclosed, digest: self.request.1, session: Arc::clone(self.session), recipient };
+            let letter = Letter {
+                enclosed,
+                unvouched: self.unvouched.clone(),
+                digest: self.request.1,
+                session: Arc::clone(self.session),
+                recipient,
+            };
             return self.client.post(link, letter, budget).await.map(Received::Enclosed);
         }
+        let vouchers = self.client.vouch_together(&self.unvouched).await.map_err(|refusal| to_status(&refusal))?;
         let call = v1::SignCall {
-            call: Some(to_call(request)),
+            call: Some(v1::Call { vouchers, ..to_call(request) }),
             messages: items.into_iter().map(|item| item.0.into()).collect(),
             known_certificate: known_certificate.map(|digest| digest.as_bytes().to_vec().into()).unwrap_or_default(),
             excluded: excluded.iter().map(|node| node.get().into()).collect(),
@@ -210,7 +231,8 @@ impl Exchange<'_> {
     fn check(&self, received: &Received) -> Result<Checked, Refusal> {
         let (certified, outputs) = match received {
             Received::Single(reply) => {
-                let certified = self.certified(KeyVersion::new(reply.version), &reply.certificate)?;
+                let certified =
+                    self.certified(KeyVersion::new(reply.version), &reply.certificate, &reply.activations)?;
                 let contributions = reply.contributions.iter().map(|bytes| read("contribution", bytes));
                 let contributions: Vec<Contribution> = contributions.collect::<Result<_, _>>()?;
                 let outputs = self.session.finish(&certified.core, &self.request.1, &contributions);
@@ -220,20 +242,25 @@ impl Exchange<'_> {
                 }
                 (certified, outputs)
             }
-            Received::Enclosed(Delivered { version, certificate, partials }) => {
-                let certified = self.certified(Some(*version), &certificate.0)?;
+            Received::Enclosed(Delivered { version, certificate, partials, beside }) => {
+                let certified = self.certified(Some(*version), &certificate.0, &beside.activations)?;
                 let partials = match partials {
                     Ok(partials) => partials,
                     Err(invalid) => return Ok(Checked::Invalid(*invalid)),
                 };
                 if certified.core.is_post_quantum()
-                    && let Some(node) = self.find_impostor(partials)?
+                    && let Some(node) = self.find_impostor(partials, &beside.vouchers)?
                 {
                     return Ok(Checked::Invalid(Invalid { node, is_signed: false }));
                 }
                 let outputs = Proved::combine(&certified.core, &self.request.1, partials);
                 match outputs {
                     Err(Flaw::Disputed) => return Ok(Checked::Disputed),
+                    Ok(_) if self.lacks_certified_quorum(&certified, partials) => {
+                        // Right after a resharing, the new holders answer before their certificate is complete.
+                        let message = format!("version {version} answered with holders that no certificate names yet");
+                        return Err(Refusal::new(ErrorCode::EpochChanged, message));
+                    }
                     Ok(_) if partials.len() > certified.core.threshold.get() => {
                         self.report_outvoted(&certified, partials)
                     }
@@ -248,7 +275,7 @@ impl Exchange<'_> {
     }
 
     /// The certificate under which a reply is judged: the one in it, or the one that was known.
-    fn certified(&self, used: Option<KeyVersion>, certificate: &[u8]) -> Result<Arc<Certified>, Refusal> {
+    fn certified(&self, used: Option<KeyVersion>, certificate: &[u8], proof: &[u8]) -> Result<Arc<Certified>, Refusal> {
         let version = used.filter(|used| self.version.is_none_or(|asked| asked == *used));
         let version = version.ok_or_else(|| bad("answered for another version of the key"))?;
         let trust = self.client.trust();
@@ -264,18 +291,25 @@ impl Exchange<'_> {
             return known.ok_or_else(|| bad(format!("shows no certificate for version {version}")));
         }
         let certificate: KeyCertificate = read("key certificate", certificate)?;
+        trust.take_activations(proof)?;
         let certified = trust.check_or_refuse(&certificate, &self.key, &certificate.core.name, version)?.ed25519();
         let certified = Arc::new(certified.ok_or_else(|| bad("shows the certificate of another suite"))?);
         self.client.key_cache().insert_certified(&certified);
         Ok(certified)
     }
 
+    /// Whether a strict cluster's PRF values come from too few of the holders that the certificate names.
+    fn lacks_certified_quorum(&self, Certified { core, .. }: &Certified, partials: &[Proved]) -> bool {
+        self.client.trust().is_strict() && core.is_post_quantum() && !Proved::has_certified_quorum(core, partials)
+    }
+
     /// A holder in whose name somebody else sealed a reply.
-    fn find_impostor(&self, partials: &[Proved]) -> Result<Option<NodeId>, Refusal> {
+    fn find_impostor(&self, partials: &[Proved], vouchers: &Vouchers) -> Result<Option<NodeId>, Refusal> {
         let trust = self.client.trust();
         for one in partials {
             let holder = trust.member_key(one.node()).ok_or_else(|| newer(trust.membership().version + 1))?;
-            if !one.is_agreed_by(&holder, &trust.cluster()) {
+            let lacks_voucher = trust.is_strict() && !one.is_vouched_by(holder, &trust.cluster(), vouchers);
+            if lacks_voucher || !one.is_agreed_by(&holder, &trust.cluster()) {
                 return Ok(Some(one.node()));
             }
         }

@@ -44,6 +44,7 @@ use crate::transport::batching::shared_queries::Fetched;
 use crate::transport::call::request::Prepared;
 use crate::transport::client::Client;
 use crate::transport::link::rpc::Query;
+use crate::trust::Basis;
 use crate::trust::{Trust, VerifiedKey, bad, page_end, read};
 
 /// How long a replaced version stays readable by default.
@@ -457,7 +458,8 @@ impl Client {
         if next.id.path != *path || key.is_some_and(|key| *key != next.key.name) {
             return Err(bad("answered for another secret or key"));
         }
-        let key = self.trust().check_key(next.key, 0, 0)?;
+        // A majority confirms the whole answer.
+        let key = self.trust().check_key_on(Basis::Signatures, next.key, 0, 0)?;
         key.view.current.map_or(Ok(()), |version| key.demand(version))?;
         Ok((next.id, key))
     }

@@ -126,6 +126,7 @@ impl Client {
         let mut prepared = self.prepare(action)?;
         prepared.call.signing_only = signing_only;
         let check = |reply: v1::ListKeysReply| {
+            self.trust().take_activations(&reply.activations)?;
             let mut keys = Vec::new();
             for bytes in &reply.keys {
                 let view: KeyView = read("key", bytes)?;

@@ -76,12 +76,12 @@ fn what_is_said_of_approvals_is_no_success() {
 fn a_reply_must_be_about_the_key_that_was_asked_for() {
     let trust = Trust::new(genesis(), None);
     let key = verified(50, KeyState::Active);
-    let reply = v1::KeyReply { index: 3, key: encode(&key.view).into(), time_ms: 4 };
+    let reply = v1::KeyReply { index: 3, key: encode(&key.view).into(), time_ms: 4, ..Default::default() };
     let good = check_reply(&trust, &name("release"), reply.clone()).unwrap();
     assert_eq!((good.index, good.time_ms), (3, 4));
     let refusal = check_reply(&trust, &name("other"), reply).unwrap_err();
     assert_eq!(refusal.code, ErrorCode::BadCertificate);
-    let garbage = v1::KeyReply { index: 3, key: vec![1, 2, 3].into(), time_ms: 4 };
+    let garbage = v1::KeyReply { index: 3, key: vec![1, 2, 3].into(), time_ms: 4, ..Default::default() };
     assert_eq!(check_reply(&trust, &name("release"), garbage).unwrap_err().code, ErrorCode::BadCertificate);
 }
 

@@ -193,8 +193,9 @@ impl Client {
             // A node may need every session that holders give it for one request. So it gets each request once: when
             // everybody is asked again, it is with another one.
             let prepared = client.prepare_as(signs, Action::Sign, Some(id), self.signing_version(), digests.clone())?;
+            let vouchers = client.vouch_together(&prepared.unvouched).await?;
             let rpc = Sign(v1::SignCall {
-                call: Some(prepared.call),
+                call: Some(v1::Call { vouchers, ..prepared.call }),
                 messages: messages.to_vec(),
                 known_certificate: known_certificate.clone(),
                 ..v1::SignCall::default()
@@ -257,6 +258,7 @@ impl Client {
         let named = (KeyVersion::new(reply.version), Epoch::new(reply.epoch));
         let (Some(version), Some(epoch)) = named else { return Err(bad("did not say which version and epoch signed")) };
         // The certificate may be of another epoch, right before or after the shares changed: it certifies the same public key.
+        self.trust().take_activations(&reply.activations)?;
         let certified = self.certified_signer(key, version, &reply.certificate)?;
         // What an earlier version signed of these messages is still there, and may have been revoked with it.
         if let VersionSelector::Number(asked) = self.signing_version() {

@@ -1,12 +1,14 @@
 //! Verifies a node's report of a change: that a majority has applied it, and whether a withdrawal is enforced
 //! (`docs/spec/fresh.md`).
 
-use symbolon_protocol::certificate::KeyCertificate;
 use symbolon_protocol::error::{ErrorCode, Refusal};
-use symbolon_protocol::fresh::{Claim, Enforced, Expected, Report};
+use symbolon_protocol::fresh::{Checked, Claim, Enforced, Expected, Report};
 use symbolon_protocol::history::Leaf;
 use symbolon_protocol::id::{KeyVersion, NodeId};
 use symbolon_protocol::internal::Confirmation;
+use symbolon_protocol::internal::strict::{
+    Vouchers, activation_leaf, check_began, check_report_vouchers, claim_of_request,
+};
 use symbolon_protocol::membership::{Followed, majority};
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{Action, AsCommand as _, Command, SignedRequest};
@@ -43,6 +45,8 @@ impl Enforcement {
 #[derive(Debug, Clone)]
 pub(crate) struct SignedChange {
     request: SignedRequest,
+    /// In a strict cluster, the vouchers that the request's entry has.
+    vouchers: Vouchers,
     action: Command,
     /// Whether executing the request withdraws a permission. For an approval, this depends on the proposed command.
     withdraws: bool,
@@ -72,7 +76,12 @@ impl SignedChange {
     pub(crate) fn new(action: &Command, request: &SignedRequest, trust: &Trust) -> Self {
         let after = trust.followed().links().last().map(|link| link.place.head.index);
         let withdraws = action.takes_away() && action.proposal().is_none();
-        Self { request: request.clone(), action: action.clone(), withdraws, proposed: None, after }
+        let vouchers = Vouchers::default();
+        Self { request: request.clone(), vouchers, action: action.clone(), withdraws, proposed: None, after }
+    }
+
+    pub(crate) fn with_vouchers(self, vouchers: Vouchers) -> Self {
+        Self { vouchers, ..self }
     }
 
     /// Notes the command that this approval may execute. An approver does not wait for a rotation's new version.
@@ -97,7 +106,7 @@ impl SignedChange {
     pub(crate) fn check(
         &self,
         trust: &Trust,
-        (index, report): (u64, &[u8]),
+        (index, report, vouchers): (u64, &[u8], &Vouchers),
         outcome: &Outcome,
         key: Option<&VerifiedKey>,
     ) -> Result<Shown, Refusal> {
@@ -111,17 +120,12 @@ impl SignedChange {
             return Err(bad("answers with a report for an entry that was there before the request"));
         }
         let rotates = needs_barrier && rotates(&self.action);
-        let claim = if rotates {
-            Claim::Leaf(activation(outcome, key)?)
-        } else {
-            Claim::Request(&self.request, outcome, index)
-        };
+        let own_claim = |place| claim_of_request((&self.request, &self.vouchers), outcome, index, place);
+        let claim = if rotates { Claim::Leaf(activation(outcome, key)?) } else { own_claim(report.place.as_ref()) };
         let followed = trust.followed();
-        check_membership_is_known(&followed, &report)?;
-        let expected = Expected { cluster: trust.cluster(), followed: &followed, claim };
-        let checked = report.check(&expected).map_err(bad_report)?;
+        let checked = check_report(trust, &followed, (&report, vouchers), claim)?;
         if rotates {
-            report.check_began(&self.request, outcome, index).map_err(bad_report)?;
+            check_began(&report, &own_claim(report.began.as_ref())).map_err(bad_report)?;
         }
         let proved = report.place.as_ref().filter(|_| has_majority(&followed, &report));
         // The signers of a membership link count for the barrier of any earlier entry. So the level alone does not
@@ -146,18 +150,31 @@ pub(crate) fn check_activation(
     trust: &Trust,
     key: &VerifiedKey,
     version: KeyVersion,
-    report: Report,
+    (report, vouchers): (Report, &Vouchers),
 ) -> Result<Enforcement, Refusal> {
     let leaf = activation_of(key, version)?;
     let followed = trust.followed();
-    check_membership_is_known(&followed, &report)?;
-    let expected = Expected { cluster: trust.cluster(), followed: &followed, claim: Claim::Leaf(leaf) };
-    let checked = report.check(&expected).map_err(bad_report)?;
+    let checked = check_report(trust, &followed, (&report, vouchers), Claim::Leaf(leaf))?;
     if checked.enforced > Enforced::No && !(report.place.is_some() && has_majority(&followed, &report)) {
         return Err(unproved());
     }
     let missing = checked.missing.into_iter().collect();
     Ok(Enforcement { enforced: checked.enforced, missing, index: checked.index, report })
+}
+
+/// Verifies that a report is about the claimed entry, and that its signers have signed it and vouch for that.
+fn check_report(
+    trust: &Trust,
+    followed: &Followed,
+    (report, vouchers): (&Report, &Vouchers),
+    claim: Claim<'_>,
+) -> Result<Checked, Refusal> {
+    check_membership_is_known(followed, report)?;
+    let checked = report.check(&Expected { cluster: trust.cluster(), followed, claim }).map_err(bad_report)?;
+    if trust.is_strict() {
+        check_report_vouchers(report, followed, vouchers).map_err(bad_report)?;
+    }
+    Ok(checked)
 }
 
 /// The failure of an attempt whose report is valid, but signed by too few voters.
@@ -206,10 +223,7 @@ fn activation(outcome: &Outcome, key: Option<&VerifiedKey>) -> Result<Leaf, Refu
 fn activation_of(key: &VerifiedKey, version: KeyVersion) -> Result<Leaf, Refusal> {
     key.demand(version)?;
     let shown = key.view.version(version).and_then(|shown| shown.certificate.as_ref());
-    let certificate = shown.ok_or_else(|| bad("shows a key without its certificate"))?;
-    let KeyCertificate { core, activation, .. } = certificate;
-    let outcome = Outcome::activated(core).digest();
-    Ok(Leaf { index: activation.head.index, entry: activation.entry, outcome, writes: activation.writes })
+    shown.map(activation_leaf).ok_or_else(|| bad("shows a key without its certificate"))
 }
 
 #[cfg(test)]
@@ -269,7 +283,7 @@ mod tests {
         let rotate = Action::RotateKey { plan, expires_ms: None };
         let action = if rotates { rotate } else { Action::SuspendKey }.into();
         let request = SignedRequest { body: Vec::new().into(), signatures: Vec::new() };
-        SignedChange { request, action, withdraws: true, proposed: None, after: None }
+        SignedChange { request, vouchers: Vouchers::default(), action, withdraws: true, proposed: None, after: None }
     }
 
     #[test]
@@ -279,7 +293,8 @@ mod tests {
         let head = key.view.versions.first().unwrap().certificate.as_ref().unwrap().activation.head;
         let outcome = Outcome::Generating { key: key.view.id, version: KeyVersion::FIRST };
         let withdrawal = no_request(true);
-        let check = |report: &Report, key| withdrawal.check(&trust, (1, &encode(report)), &outcome, key);
+        let check =
+            |report: &Report, key| withdrawal.check(&trust, (1, &encode(report), &Vouchers::default()), &outcome, key);
         let asked = (&withdrawal.request, &outcome);
         let report = |head: &Head, enforced, nodes: &[u16]| report(&trust, head, asked, enforced, nodes);
 
@@ -301,7 +316,7 @@ mod tests {
         }
         assert!(check(&good, None).is_err());
         let later = SignedChange { after: Some(head.index), ..no_request(true) };
-        let refusal = later.check(&trust, (1, &encode(&good)), &outcome, Some(&key)).unwrap_err();
+        let refusal = later.check(&trust, (1, &encode(&good), &Vouchers::default()), &outcome, Some(&key)).unwrap_err();
         assert!(refusal.message.contains("before the request"), "{}", refusal.message);
         let mut view = key.view.clone();
         view.versions.iter_mut().for_each(|version| version.certificate = None);
@@ -314,7 +329,9 @@ mod tests {
         let trust = Trust::new(genesis(), None);
         let proposal = Digest::from_bytes([1; 32]);
         let mut approval = SignedChange::new(&Action::Approve { proposal }.into(), &no_request(false).request, &trust);
-        let check = |change: &SignedChange, outcome| change.check(&trust, (1, b""), &outcome, None).is_ok();
+        let check = |change: &SignedChange, outcome| {
+            change.check(&trust, (1, b"", &Vouchers::default()), &outcome, None).is_ok()
+        };
         assert!(check(&approval, Outcome::Noted), "a node of release 0.4.0 proves no other change");
         approval.approves(&Action::SuspendKey.into());
         for change in [no_request(false), approval] {
@@ -332,7 +349,7 @@ mod tests {
         let is_proved = |nodes: &[u16]| {
             let report = report(&trust, &first, (&change.request, &Outcome::Noted), Enforced::No, nodes);
             let report = Report { place: report.began.clone(), ..report };
-            change.check(&trust, (1, &encode(&report)), &Outcome::Noted, None).unwrap().is_proved
+            change.check(&trust, (1, &encode(&report), &Vouchers::default()), &Outcome::Noted, None).unwrap().is_proved
         };
         assert!(!is_proved(&[]) && !is_proved(&[2]));
         assert_eq!(trust.newest_proved(), None);
@@ -364,7 +381,10 @@ mod tests {
         trust.follow(vec![first_link(SignedRequest::sign(&body, &administrator))]).unwrap();
         let forged = encode(&Report { enforced: Enforced::Byzantine, ..Report::unenforced(0) });
         let outcome = Outcome::KeyChanged { key: KeyId::from_bytes([1; 32]), versions: Vec::new() };
-        assert_eq!(withdrawal.check(&trust, (0, &forged), &outcome, None).unwrap_err(), unproved());
+        assert_eq!(
+            withdrawal.check(&trust, (0, &forged, &Vouchers::default()), &outcome, None).unwrap_err(),
+            unproved()
+        );
     }
 
     #[test]
@@ -380,12 +400,18 @@ mod tests {
             // The outcome of a rotation does not help a node that answers a revocation.
             Outcome::Generating { key: key.view.id, version: KeyVersion::FIRST },
         ] {
-            let checked = no_request(false).check(&trust, (head.index, &encode(&report)), &outcome, Some(&key));
+            let checked = no_request(false).check(
+                &trust,
+                (head.index, &encode(&report), &Vouchers::default()),
+                &outcome,
+                Some(&key),
+            );
             let refusal = checked.unwrap_err();
             assert_eq!(refusal.code, ErrorCode::BadCertificate);
             assert!(refusal.message.contains("in their history"), "{}", refusal.message);
         }
-        let garbage = no_request(false).check(&trust, (7, b""), &Outcome::Noted, None).unwrap_err();
+        let garbage =
+            no_request(false).check(&trust, (7, b"", &Vouchers::default()), &Outcome::Noted, None).unwrap_err();
         assert_eq!(garbage.code, ErrorCode::BadCertificate, "a reply without a report");
     }
 }

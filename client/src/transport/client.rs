@@ -27,6 +27,7 @@ use crate::transport::batching::shared_queries::SharedQueries;
 use crate::transport::connect::config::{Config, Report};
 use crate::transport::connect::factor::SecondFactor;
 use crate::transport::link::Link;
+use crate::transport::vouching::OpenBatch;
 use crate::trust::Trust;
 use crate::trust::key_cache::KeyCache;
 
@@ -96,6 +97,7 @@ struct Shared {
     keys: KeyCache,
     shared_queries: SharedQueries,
     outbox: Outbox,
+    open_batch: OpenBatch,
     committed: Mutex<Option<RequestId>>,
     /// Held while a use is proposed, so that concurrent calls make one proposal.
     proposing: tokio::sync::Mutex<()>,
@@ -103,8 +105,18 @@ struct Shared {
 
 impl Shared {
     fn new(network: Arc<Network>, identity: Identity, second_factor: Option<SecondFactor>) -> Arc<Self> {
-        let (keys, shared_queries, outbox, committed, proposing) = Default::default();
-        Arc::new(Self { network, identity, second_factor, keys, shared_queries, outbox, committed, proposing })
+        let (keys, shared_queries, outbox, open_batch, committed, proposing) = Default::default();
+        Arc::new(Self {
+            network,
+            identity,
+            second_factor,
+            keys,
+            shared_queries,
+            outbox,
+            open_batch,
+            committed,
+            proposing,
+        })
     }
 }
 
@@ -294,7 +306,8 @@ impl Client {
     /// A handle on the same connections that accepts an answer or a refusal only from a majority of the voters.
     ///
     /// By default, a client that cannot connect to a majority falls back to the nodes that it reaches, and tells
-    /// [`Config::report`]. An attacker who controls the network can force that fallback.
+    /// [`Config::report`]. An attacker who controls the network can force that fallback. The client of a
+    /// strict cluster never falls back.
     #[must_use]
     pub fn without_fallback(&self) -> Self {
         Self { fallback: Fallback::Forbidden, ..self.twin() }
@@ -351,7 +364,7 @@ impl Client {
     }
 
     pub(crate) fn may_fall_back(&self) -> bool {
-        self.fallback == Fallback::Reported
+        self.fallback == Fallback::Reported && !self.trust().is_strict()
     }
 
     pub(crate) fn confirms_lists(&self) -> bool {
@@ -499,6 +512,9 @@ impl Client {
     }
     pub(crate) fn outbox(&self) -> &Outbox {
         &self.shared.outbox
+    }
+    pub(crate) fn open_batch(&self) -> &OpenBatch {
+        &self.shared.open_batch
     }
     pub(crate) fn links(&self) -> Arc<Vec<Arc<Link>>> {
         Arc::clone(&lock(&self.shared.network.links))

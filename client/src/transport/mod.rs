@@ -16,3 +16,4 @@ pub(crate) mod link;
 pub(crate) mod client;
 
 pub(crate) mod call;
+pub(crate) mod vouching;

@@ -10,8 +10,9 @@
 //! previous one. A certified public key is remembered for the life of the process, and no later certificate of the same
 //! version may name another.
 
-// `key` has the verified keys, `key_cache` remembers them, and `replies` has the refusals for what does not verify.
+// `activations` has the proofs that a strict cluster adds, `key` has the verified keys, `key_cache` remembers them, and `replies` has the refusals for what does not verify.
 
+mod activations;
 mod key;
 pub(crate) mod key_cache;
 mod replies;
@@ -30,18 +31,21 @@ use symbolon_protocol::history::Leaf;
 use symbolon_protocol::id::{ClusterId, Digest, KeyId, KeyVersion, Name, NodeId};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::internal::backup::staged_refusal;
+use symbolon_protocol::internal::strict::{
+    Strictness, Vouchers, follow_ticket_file, take_links, ticket_bytes, ticket_file,
+};
 use symbolon_protocol::kind::KeyOrigin;
 use symbolon_protocol::lifecycle::KeyState;
-use symbolon_protocol::limits::TICKET_BYTES;
-use symbolon_protocol::membership::{Followed, JoinTicket, Link as SignedLink, Membership};
+use symbolon_protocol::membership::{Followed, Link as SignedLink, Membership};
 use symbolon_protocol::state::view::{KeyView, VersionView};
 use symbolon_protocol::suite::{KeySuite, VerifyingKey};
 use symbolon_rpc::v1;
 
+use self::activations::Activations;
 pub(crate) use self::key::not_ed25519;
 pub use self::key::{AnyCertified, Certified, VerifiedKey};
 use self::replies::incomplete;
-pub(crate) use self::replies::{bad, is_incomplete, is_newer, newer, page_end, read};
+pub(crate) use self::replies::{bad, is_incomplete, is_newer, newer, page_end, read, read_vouchers};
 use crate::base::STATE_VERSION_5;
 use crate::base::lock;
 
@@ -58,6 +62,16 @@ const VERSION_FILE: &str = "membership";
 const PROOFS_FILE: &str = "proofs";
 /// From this state version on, every node proves the changes that it reports.
 pub(crate) const PROVES_CHANGES: u32 = STATE_VERSION_5;
+
+/// What a certificate must rest on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Basis {
+    /// Its signatures and, in a strict cluster, a majority's proof of its activation.
+    Proof,
+    /// Its signatures alone, which whoever breaks the curve can forge. For a certificate that a majority confirms, and
+    /// for what a strict cluster does not protect.
+    Signatures,
+}
 
 /// Why a certificate was not accepted.
 enum Flaw {
@@ -86,6 +100,8 @@ pub struct Trust {
     memory: Option<PathBuf>,
     /// The digests of the certificate cores that have been verified.
     proven: Mutex<HashSet<Digest>>,
+    /// In a strict cluster, the activations that a majority has proved.
+    activations: Activations,
     /// The verified public keys of each key's versions.
     public_keys: Mutex<HashMap<KeyId, ProvenKey>>,
     /// Whether a change is accepted only with a proof of its commit.
@@ -109,11 +125,11 @@ impl Trust {
     pub fn new(genesis: Genesis, state: Option<&Path>) -> Self {
         let cluster = genesis.cluster_id();
         let memory = state.map(|directory| directory.join(cluster.to_string()));
-        let read =
-            |file: &str| memory.as_ref().and_then(|directory| read_lines(&directory.join(file), TICKET_BYTES).ok());
+        let read = |file: &str| {
+            memory.as_ref().and_then(|directory| read_lines(&directory.join(file), ticket_bytes(&genesis)).ok())
+        };
         // The links are verified again, so a damaged file can lose memberships but cannot introduce a false one.
-        let kept = read(LINKS_FILE).and_then(|text| JoinTicket::parse_file(&text).ok());
-        let kept = kept.and_then(|kept| kept.follow(&genesis).ok());
+        let kept = read(LINKS_FILE).and_then(|text| follow_ticket_file(&text, &genesis).ok());
         let followed = kept.unwrap_or_else(|| Followed::genesis(&genesis));
         let seen =
             read(VERSION_FILE).and_then(|text| text.trim().parse::<u64>().ok()).unwrap_or(0).max(followed.version());
@@ -121,9 +137,21 @@ impl Trust {
         let membership = AtomicU64::new(seen);
         let proven = Mutex::default();
         let public_keys = Mutex::default();
-        let demands_proofs = AtomicBool::new(read(PROOFS_FILE).is_some());
+        let demands_proofs = AtomicBool::new(Strictness::of(&genesis).is_strict() || read(PROOFS_FILE).is_some());
+        let activations = Activations::default();
         let newest_proved = Mutex::default();
-        Self { cluster, genesis, followed, membership, memory, proven, public_keys, demands_proofs, newest_proved }
+        Self {
+            cluster,
+            genesis,
+            followed,
+            membership,
+            memory,
+            proven,
+            activations,
+            public_keys,
+            demands_proofs,
+            newest_proved,
+        }
     }
 
     /// The cluster's id.
@@ -135,6 +163,9 @@ impl Trust {
     #[must_use]
     pub fn genesis(&self) -> &Genesis {
         &self.genesis
+    }
+    pub(crate) fn is_strict(&self) -> bool {
+        Strictness::of(&self.genesis).is_strict()
     }
     /// The newest verified membership.
     #[must_use]
@@ -196,10 +227,15 @@ impl Trust {
     /// # Errors
     /// `bad_certificate` if a link does not verify. The links before it are still followed.
     pub fn follow(&self, links: Vec<SignedLink>) -> Result<usize, Refusal> {
+        self.follow_vouched(links, &Vouchers::default())
+    }
+
+    /// Like [`Trust::follow`], with the vouchers that the links of a strict cluster need.
+    pub(crate) fn follow_vouched(&self, links: Vec<SignedLink>, vouchers: &Vouchers) -> Result<usize, Refusal> {
         let (before, result, after) = {
             let mut followed = lock(&self.followed);
             let before = followed.version();
-            let result = followed.take_all(links);
+            let result = take_links(&mut followed, links, vouchers);
             (before, result, followed.clone())
         };
         if after.version() > before {
@@ -211,7 +247,7 @@ impl Trust {
     /// Saves the chain and its version. Failures are ignored: a machine that cannot save them is no less safe than one
     /// that starts for the first time.
     fn keep(&self, followed: &Followed) {
-        self.write(LINKS_FILE, &JoinTicket::of(followed).to_file());
+        self.write(LINKS_FILE, &ticket_file(followed));
         if self.membership.fetch_max(followed.version(), Ordering::Relaxed) < followed.version() {
             self.write(VERSION_FILE, &format!("{}\n", followed.version()));
         }
@@ -262,6 +298,17 @@ impl Trust {
     /// # Errors
     /// `bad_certificate`, naming what does not verify.
     pub fn check_key(&self, view: KeyView, index: u64, time_ms: u64) -> Result<VerifiedKey, Refusal> {
+        self.check_key_on(Basis::Proof, view, index, time_ms)
+    }
+
+    /// Like [`Trust::check_key`], on another basis.
+    pub(crate) fn check_key_on(
+        &self,
+        basis: Basis,
+        view: KeyView,
+        index: u64,
+        time_ms: u64,
+    ) -> Result<VerifiedKey, Refusal> {
         let numbers: BTreeSet<KeyVersion> = view.versions.iter().map(|version| version.number).collect();
         if numbers.len() != view.versions.len() || view.current.is_some_and(|current| !numbers.contains(&current)) {
             return Err(bad(format!("shows versions of key `{}` that do not fit together", view.name)));
@@ -269,7 +316,7 @@ impl Trust {
         let mut certified = BTreeMap::new();
         for version in &view.versions {
             let Some(certificate) = &version.certificate else { continue };
-            match self.check_version(&view, version, certificate) {
+            match self.check_version(basis, &view, version, certificate) {
                 Ok(good) => drop(certified.insert(version.number, good)),
                 Err(Flaw::Incomplete) => {}
                 Err(Flaw::Newer(version)) => return Err(newer(version)),
@@ -281,6 +328,7 @@ impl Trust {
 
     fn check_version(
         &self,
+        basis: Basis,
         view: &KeyView,
         version: &VersionView,
         certificate: &KeyCertificate,
@@ -293,7 +341,7 @@ impl Trust {
         if !holders || core.suite != view.suite {
             return Err(Flaw::Invalid(bad(format!("shows {what} with other holders than its certificate names"))));
         }
-        self.check(certificate, &view.id, &view.name, version.number)
+        self.check(basis, certificate, &view.id, &view.name, version.number)
     }
 
     /// Like [`Trust::check_any_certificate`], for an Ed25519 key.
@@ -343,7 +391,19 @@ impl Trust {
         name: &Name,
         version: KeyVersion,
     ) -> Result<AnyCertified, Refusal> {
-        self.check(certificate, key, name, version).map_err(|flaw| match flaw {
+        self.check_on(Basis::Proof, certificate, key, name, version)
+    }
+
+    /// Like [`Trust::check_or_refuse`], on another basis.
+    pub(crate) fn check_on(
+        &self,
+        basis: Basis,
+        certificate: &KeyCertificate,
+        key: &KeyId,
+        name: &Name,
+        version: KeyVersion,
+    ) -> Result<AnyCertified, Refusal> {
+        self.check(basis, certificate, key, name, version).map_err(|flaw| match flaw {
             Flaw::Invalid(refusal) => refusal,
             Flaw::Newer(version) => newer(version),
             Flaw::Incomplete => {
@@ -354,6 +414,7 @@ impl Trust {
 
     fn check(
         &self,
+        basis: Basis,
         certificate: &KeyCertificate,
         key: &KeyId,
         name: &Name,
@@ -372,6 +433,9 @@ impl Trust {
         if !lock(&self.proven).contains(&digest) {
             self.verify_votes(certificate, &what)?;
             self.remember(digest);
+        }
+        if basis == Basis::Proof && self.is_strict() && !self.activations.has(certificate) {
+            return Err(Flaw::Incomplete);
         }
         let public_key =
             core.verifying_key().ok_or_else(|| Flaw::false_certificate(&what, "its public key is not valid"))?;
@@ -450,6 +514,7 @@ pub(crate) fn check_reply(trust: &Trust, name: &Name, reply: v1::KeyReply) -> Re
     if view.name != *name {
         return Err(bad(format!("shows key `{}`; `{name}` was asked for", view.name)));
     }
+    trust.take_activations(&reply.activations)?;
     trust.check_key(view, reply.index, reply.time_ms)
 }
 

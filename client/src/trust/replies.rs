@@ -1,6 +1,7 @@
 //! Decoding a node's reply, and the refusals for one that is invalid, incomplete, or ahead of the known membership.
 
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
+use symbolon_protocol::internal::strict::Vouchers;
 use symbolon_protocol::wire::{Wire, decode};
 
 /// The detail of a refusal that names a membership version which this client does not know yet.
@@ -26,6 +27,11 @@ pub(crate) fn bad(message: impl Into<String>) -> Refusal {
 /// Decodes a canonical value in a reply. `what` names the value in the error.
 pub(crate) fn read<T: Wire>(what: &str, bytes: &[u8]) -> Result<T, Refusal> {
     decode(bytes).map_err(|error| bad(format!("answers with a malformed {what}: {error}")))
+}
+
+/// Decodes the vouchers beside a reply, of which there may be none.
+pub(crate) fn read_vouchers(bytes: &[u8]) -> Result<Vouchers, Refusal> {
+    Vouchers::from_field(bytes).map_err(|error| bad(format!("answers with malformed vouchers: {error}")))
 }
 
 /// The refusal of a reply that depends on a membership version which this client does not know yet.

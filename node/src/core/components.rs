@@ -23,6 +23,7 @@ use super::holder::usage::UsageLog;
 use super::holder::{Holder, shares};
 use super::timing::RoundTrips;
 use super::types::{Environment as _, Platform};
+use super::vouchers::VoucherStore;
 use super::{Parts, StartError};
 use crate::metrics::Counters;
 use crate::store::AnyTables;
@@ -44,6 +45,7 @@ impl<P: Platform> Components<P> {
         let config = parts.raft_config()?;
         let cx = Arc::new(NodeContext {
             me: parts.me,
+            vouchers: VoucherStore::new(&parts.genesis, &parts.identity)?,
             identity: parts.identity,
             cluster: parts.genesis.cluster_id(),
             genesis: parts.genesis,

@@ -7,6 +7,8 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::{BootId, ClusterId, KeyId, KeyVersion, NodeId};
 use symbolon_protocol::identity::Identity;
+use symbolon_protocol::internal::strict::{Vouchers, link_vouchers};
+use symbolon_protocol::membership::Link;
 use symbolon_protocol::release::Revisions;
 use symbolon_protocol::request::{AsCommand, Command, VerifiedRequest};
 use symbolon_protocol::schema::replicated;
@@ -19,6 +21,7 @@ use tokio::sync::{Notify, oneshot, watch};
 use super::clock::Clock;
 use super::timing::RoundTrips;
 use super::types::{Environment, Platform, Priority, Timing};
+use super::vouchers::VoucherStore;
 use crate::metrics::Counters;
 use crate::store::AnyTables;
 
@@ -44,6 +47,7 @@ async fn result_of<T: Send + 'static>(
 pub(crate) struct NodeContext<P: Platform> {
     pub(crate) me: NodeId,
     pub(crate) identity: Identity,
+    pub(crate) vouchers: VoucherStore,
     pub(crate) genesis: Arc<Genesis>,
     pub(crate) cluster: ClusterId,
     pub(crate) boot: BootId,
@@ -132,6 +136,12 @@ impl<P: Platform> NodeContext<P> {
 
     pub(crate) fn cluster_record(&self) -> Result<ClusterRecord, Refusal> {
         records::cluster(&self.tables()).or_stop(self)
+    }
+
+    /// In a strict cluster, the stored vouchers of links.
+    pub(crate) fn link_vouchers(&self, links: &[Link]) -> Result<Vouchers, StoreFault> {
+        let versions = links.iter().map(|link| link.place.head.membership);
+        link_vouchers(&self.tables, versions.filter(|_| self.vouchers.is_strict()))
     }
 
     pub(crate) fn key_record(&self, id: &KeyId) -> Result<Option<KeyRecord>, StoreFault> {

@@ -5,7 +5,7 @@
 //!
 //! | Layer | Responsibility |
 //! |---|---|
-//! | `context` | Identity, store, clocks, counters |
+//! | `context` | Identity, vouchers, store, clocks, counters |
 //! | [`conditions`] | The table of health conditions |
 //! | `consensus` | Raft, membership, leases, barriers, snapshots |
 //! | `holder` | Sealed shares, the usage log, signing, evaluation |
@@ -38,6 +38,7 @@ mod paths;
 pub(crate) mod testing;
 mod timing;
 pub mod types;
+mod vouchers;
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -54,23 +55,26 @@ use symbolon_protocol::events::question::{EventPage, Filter};
 use symbolon_protocol::events::webhook::{self, Secret};
 use symbolon_protocol::fresh::LeaseView;
 use symbolon_protocol::genesis::Genesis;
+use symbolon_protocol::history::Leaf;
 use symbolon_protocol::id::{ClusterId, NodeId};
 use symbolon_protocol::identity::{PublicKey, Signature};
 use symbolon_protocol::internal::envelope::{Enclosed, Envelope};
-use symbolon_protocol::membership::Followed;
+use symbolon_protocol::internal::strict::{Signed as SignedBy, Vouchers};
+use symbolon_protocol::membership::{Followed, Link};
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::readiness::{Cause, ProblemView};
 use symbolon_protocol::request::SignedRequest;
 use symbolon_protocol::state::records::ClientRecord;
 use symbolon_protocol::state::view::{DoctorView, ExplainView, KeyView, MembersView, StatusView};
 use symbolon_protocol::table::StoreFault;
-use symbolon_protocol::wire::Bytes;
+use symbolon_protocol::wire::{Bytes, encode};
 
 pub use self::api::admission::{Freshness, Read};
 use self::api::reads::{OperationPage, Page};
 use self::components::Components;
 use self::consensus::barrier::CommitReply;
 use self::consensus::boots::Arrival;
+use self::context::OrStop as _;
 use self::holder::coordinator::{Signed, SigningCoordinator};
 pub use self::holder::evaluation::Evaluated;
 use self::holder::evaluation::Evaluations;
@@ -235,6 +239,28 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Core<C, T, S, E> {
     /// Answers a call from an authenticated peer.
     pub async fn answer_peer(&self, from: NodeId, lane: Lane, call: Vec<u8>) -> Vec<u8> {
         self.0.api.router.answer_peer(from, lane, call).await
+    }
+
+    /// Whether signatures need vouchers.
+    pub fn is_strict(&self) -> bool {
+        self.0.cx.vouchers.is_strict()
+    }
+
+    /// In a strict cluster, refuses a client's signatures unless all have vouchers. Every client's request must pass
+    /// this before any other method gets it, and the result must be kept until the request is answered.
+    pub fn accept_vouchers(&self, signatures: &[SignedBy], offered: &Vouchers) -> Result<Vouchers, Refusal> {
+        self.0.cx.vouchers.accept(signatures, offered)
+    }
+
+    /// In a strict cluster, the vouchers of links.
+    pub fn vouchers_of_links(&self, links: &[Link]) -> Result<Vouchers, Refusal> {
+        self.0.cx.link_vouchers(links).or_stop(&self.0.cx)
+    }
+
+    /// The encoded proof that a majority has applied these activations. Empty if the voters do not answer.
+    pub async fn prove_activations(&self, leaves: &[Leaf]) -> Result<Vec<u8>, Refusal> {
+        let proof = self.0.consensus.barriers.prove_activations(leaves).await.or_stop(&self.0.cx)?;
+        Ok(proof.as_ref().map(encode).unwrap_or_default())
     }
 
     /// Commits a client's request, and waits for the key or the barrier that it brings about.

@@ -13,6 +13,7 @@ use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::id::{ClusterId, KeyId};
 use symbolon_protocol::internal::CollectMap as _;
 use symbolon_protocol::internal::backup::{Dealer, Dealt, HandoverWriter, Increment, Secrets, handover_header};
+use symbolon_protocol::internal::strict::Strictness;
 use symbolon_protocol::schema::private;
 use symbolon_protocol::state::records;
 use symbolon_protocol::table::{Overlay, StoreFault, Tables};
@@ -34,6 +35,9 @@ pub fn deal(config: &Path, invitation: &Path, fingerprint: &ClusterId, out: &Pat
     // Shares are about to be in memory. Unlike a node, this has no log for what could not be hardened.
     drop(crate::harden::harden_process());
     let loaded = load(config, None)?;
+    if Strictness::of(&loaded.genesis).is_strict() {
+        return Err("a strict cluster's shares cannot be restored, since nodes do not vouch for invitations".to_owned());
+    }
     let text = read_lines(invitation, SMALL_BYTES).map_err(|e| format!("cannot read {}: {e}", invitation.display()))?;
     let invitation = Invitation::from_file(text.as_bytes()).map_err(|e| format!("{} {e}", invitation.display()))?;
     let accepted = invitation.accept(fingerprint, &loaded.genesis.cluster_id()).map_err(|refusal| refusal.message)?;

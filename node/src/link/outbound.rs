@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use symbolon_protocol::error::{ErrorCode, Refusal};
-use symbolon_protocol::genesis::Member;
+use symbolon_protocol::genesis::{Genesis, Member};
 use symbolon_protocol::id::{ClusterId, NodeId};
 use symbolon_protocol::identity::Identity;
 use symbolon_protocol::table::StoreFault;
 use symbolon_rpc::convert::from_status;
 use symbolon_rpc::dispatch::run_on;
+use symbolon_rpc::strict::Vouching;
 use symbolon_rpc::v1::peer_client::PeerClient;
 use symbolon_rpc::v1::{Frame, Item};
 use symbolon_rpc::{connect, tls};
@@ -92,18 +93,21 @@ impl Links {
     /// When no TLS certificate can be made from the identity.
     pub fn new<S: Store>(
         identity: &Identity,
-        cluster: ClusterId,
+        genesis: &Genesis,
         arrival: Arrival,
         boots: PeerBoots<S>,
         peers: Peers,
         workers: Handle,
     ) -> Result<Self, tls::TlsError> {
         let credentials = tls::PeerCredentials::new(identity)?;
+        let vouching = Vouching::of_node(genesis, identity);
+        let cluster = genesis.cluster_id();
         let control = Handle::current();
         let dial = move |peer: NodeId, member: &Member, lane: Lane| -> Result<PeerStream, tls::TlsError> {
             let _runtime = if lane == Lane::Work { &workers } else { &control }.enter();
             let address = member.peer_address.clone();
-            let channel = connect::channel(address.clone(), credentials.to(member.key)?, CONNECT_TIMEOUT);
+            let config = credentials.to(member.key)?;
+            let channel = connect::vouched_channel(address.clone(), config, vouching.clone(), CONNECT_TIMEOUT, |_| ());
             let up = Arc::default();
             let quarantined = Arc::default();
             let (calls, queue) = mpsc::channel(CALLS_OPEN);

@@ -6,8 +6,9 @@ use std::path::Path;
 
 use rand_core::OsRng;
 use symbolon_files::input;
-use symbolon_files::secret::{SEALED_IDENTITY_HEADER, show_path};
+use symbolon_files::secret::{SEALED_COMMITTING_IDENTITY_HEADER, SEALED_IDENTITY_HEADER, show_path};
 use symbolon_protocol::identity::{Identity, PublicKey};
+use symbolon_protocol::internal::strict::Strictness;
 
 use super::files::write_new;
 use super::{SealKey, open_record, seal_record};
@@ -24,7 +25,15 @@ pub enum IdentityFile {
 /// An identity's public key, and its seed encrypted under the seal key.
 pub struct SealedIdentity {
     public: PublicKey,
+    strictness: Strictness,
     record: Vec<u8>,
+}
+
+const fn header_of(strictness: Strictness) -> &'static str {
+    match strictness {
+        Strictness::Off => SEALED_IDENTITY_HEADER,
+        Strictness::Strict => SEALED_COMMITTING_IDENTITY_HEADER,
+    }
 }
 
 impl IdentityFile {
@@ -37,11 +46,12 @@ impl IdentityFile {
         let mut header = [0; SEALED_IDENTITY_HEADER.len()];
         let peeked =
             path.is_file() && std::fs::File::open(path).and_then(|mut file| file.read_exact(&mut header)).is_ok();
-        if !peeked || header != SEALED_IDENTITY_HEADER.as_bytes() {
+        let mut kinds = [Strictness::Off, Strictness::Strict].into_iter();
+        let Some(strictness) = kinds.find(|kind| peeked && header == header_of(*kind).as_bytes()) else {
             return read_identity(path).map(Self::Plain);
-        }
+        };
         let text = input::read_lines(path, input::SMALL_BYTES).map_err(|e| format!("{}: {e}", show_path(path)))?;
-        let sealed = SealedIdentity::parse(&text);
+        let sealed = SealedIdentity::parse(&text, strictness);
         sealed.map(Self::Sealed).ok_or_else(|| format!("the sealed identity {} is damaged", show_path(path)))
     }
 
@@ -63,7 +73,12 @@ impl IdentityFile {
         let public = identity.public();
         let written = seal.records_key().and_then(|key| {
             let record = seal_record(&key, public.as_bytes(), identity.expose_seed(), &mut OsRng)?;
-            let lines = [SEALED_IDENTITY_HEADER, &hex::encode(public.as_bytes()), &hex::encode(record), ""];
+            let lines = [
+                header_of(Strictness::of_identity(identity)),
+                &hex::encode(public.as_bytes()),
+                &hex::encode(record),
+                "",
+            ];
             write_new(path, lines.join("\n").as_bytes())
         });
         written.map_err(|error| error.to_string())
@@ -71,16 +86,17 @@ impl IdentityFile {
 }
 
 impl SealedIdentity {
-    fn parse(text: &str) -> Option<Self> {
+    fn parse(text: &str, strictness: Strictness) -> Option<Self> {
         let [_, public, record] = text.split_whitespace().collect::<Vec<_>>().try_into().ok()?;
         let public = PublicKey::from_bytes(&hex::FromHex::from_hex(public).ok()?).ok()?;
-        Some(Self { public, record: hex::decode(record).ok()? })
+        Some(Self { public, strictness, record: hex::decode(record).ok()? })
     }
 
     /// Decrypts the identity; `None` if it is damaged, or was sealed under another key.
     #[must_use]
     pub fn open(&self, seal: &SealKey) -> Option<Identity> {
         let seed = open_record(&seal.records_key().ok()?, self.public.as_bytes(), &self.record).ok()?;
-        Some(Identity::from_seed(seed.as_slice().try_into().ok()?))
+        // The header is not authenticated, and the other kind would give another public key.
+        Some(self.strictness.identity(seed.as_slice().try_into().ok()?)).filter(|opened| opened.public() == self.public)
     }
 }

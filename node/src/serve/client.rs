@@ -1,6 +1,7 @@
 //! The client service: decode, ask the core, encode.
 
 mod envelope;
+mod strict;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,6 +13,7 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{Digest, KeyId, NodeId};
 use symbolon_protocol::identity::{PublicKey, Signature};
 use symbolon_protocol::internal::envelope::needs_envelope;
+use symbolon_protocol::internal::strict::Vouchers;
 use symbolon_protocol::internal::{Protocol, knows_extensions_at};
 use symbolon_protocol::limits;
 use symbolon_protocol::outcome::Outcome;
@@ -25,7 +27,6 @@ use symbolon_rpc::anonymous::Account;
 use symbolon_rpc::bootstrap::genesis_proof;
 use symbolon_rpc::convert::to_status;
 use symbolon_rpc::dispatch::run_on;
-use symbolon_rpc::serve::PeerInfo;
 use symbolon_rpc::stream::{self, Replies};
 use symbolon_rpc::v1::symbolon_server::{Symbolon, SymbolonServer};
 use symbolon_rpc::v1::{
@@ -66,6 +67,12 @@ struct InFlight<'a> {
     _open: Entered<'a>,
 }
 
+/// What a request holds until it is answered.
+struct Taken<'a> {
+    _share: Option<ClientPermits<'a>>,
+    _vouchers: Vouchers,
+}
+
 impl<C: NodeTypes, T: Transport, S: Store, E: Environment> ClientService<C, T, S, E> {
     /// The service, ready to be served; at most `requests` are worked on at the same time.
     /// If it is served on another runtime than `control`, which started the core, it needs the layer
@@ -97,12 +104,12 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> ClientService<C, T, S
 
     /// The request of a call, with the permits charged to its client, since even a read may wait for a majority. Its
     /// signature is to be verified before anything is waited for.
-    fn take(&self, call: Request<Call>) -> Result<(SignedRequest, Option<ClientPermits<'_>>), Status> {
-        let account = account_of(&call);
-        let request = take_request(call.into_inner())?;
+    fn take(&self, call: Request<Call>) -> Result<(SignedRequest, Taken<'_>), Status> {
+        let account = self.account_of(&call)?;
+        let (request, vouchers) = self.take_vouched(call.into_inner())?;
         self.authenticate(&account, &request);
         let share = request.unverified_body().map_or(Ok(None), |body| self.share(&body, 0))?;
-        Ok((request, share))
+        Ok((request, Taken { _share: share, _vouchers: vouchers }))
     }
 
     fn is_registered(&self, client: &PublicKey) -> bool {
@@ -124,18 +131,25 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> ClientService<C, T, S
 
     /// Coordinates a request for signatures or for an evaluation.
     async fn use_shares(&self, account: &Account, call: SignCall) -> Result<SignReply, Status> {
-        let SignCall { call, messages, known_certificate, excluded, envelope } = call;
+        let mut reply = self.coordinate(account, call).await?;
+        if !reply.certificate.is_empty() {
+            reply.activations = self.prove_encoded([reply.certificate.as_ref()]).await?;
+        }
+        Ok(reply)
+    }
+
+    async fn coordinate(&self, account: &Account, call: SignCall) -> Result<SignReply, Status> {
+        let SignCall { call, messages, known_certificate, excluded, envelope, vouchers } = call;
         // Nothing is verified while all permits are taken. A request holds none while it awaits verification: anybody
         // can name a client.
         drop(self.enter()?);
         self.core.check_not_far_behind().map_err(|refusal| to_status(&refusal))?;
         if !envelope.is_empty() {
-            let answer = Box::pin(self.answer_envelope(account, &envelope)).await?;
-            return Ok(SignReply { envelope: bytes_of(&answer), ..SignReply::default() });
+            return Box::pin(self.reply_to_envelope(account, &envelope, &vouchers)).await;
         }
         let call = call.unwrap_or_default();
         let verifiable = Verifiable::by(&call);
-        let request = take_request(call)?;
+        let (request, _vouchers) = self.take_vouched(call)?;
         self.authenticate(account, &request);
         let verified = self.core.coordinator().verify_arrival(&request).await;
         let in_flight = self.enter()?;
@@ -233,10 +247,6 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> ClientService<C, T, S
             }
         }
     }
-}
-
-fn account_of<T>(request: &Request<T>) -> Account {
-    request.extensions().get::<PeerInfo>().map(|info| info.account.clone()).unwrap_or_default()
 }
 
 fn take_request(call: Call) -> Result<SignedRequest, Status> {
@@ -356,7 +366,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Symbolon for ClientSe
     async fn order(&self, request: Request<Call>) -> Result<Response<OrderReply>, Status> {
         let in_flight = self.enter()?;
         let verifiable = Verifiable::by(request.get_ref());
-        let (request, _share) = self.take(request)?;
+        let (request, _taken) = self.take(request)?;
         let committed = self.note(&in_flight, "order", &request, self.core.commit_request(request.clone()).await)?;
         let links = match committed.outcome {
             Outcome::MembershipChanged { version, .. } => {
@@ -365,7 +375,11 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Symbolon for ClientSe
             }
             _ => None,
         };
+        let mut vouchers = self.vouchers_of(links.as_deref().unwrap_or_default())?;
+        vouchers.merge(&committed.vouchers);
+        let activations = self.prove_keys(committed.key.as_slice()).await?;
         Ok(Response::new(OrderReply {
+            vouchers: vouchers.to_field().into(),
             links: links.map(|links| bytes_of(&links)).unwrap_or_default(),
             index: committed.index,
             outcome: bytes_of(&committed.outcome),
@@ -373,13 +387,14 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Symbolon for ClientSe
                 index: committed.index,
                 key: key_bytes(key, verifiable),
                 time_ms: self.core.clock_ms(),
+                activations,
             }),
             barrier: committed.barrier.map(|report| bytes_of(&report)).unwrap_or_default(),
         }))
     }
 
     async fn sign(&self, request: Request<SignCall>) -> Result<Response<SignReply>, Status> {
-        self.use_shares(&account_of(&request), request.into_inner()).await.map(Response::new)
+        self.use_shares(&self.account_of(&request)?, request.into_inner()).await.map(Response::new)
     }
 
     type SignStreamStream = Replies;
@@ -390,7 +405,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Symbolon for ClientSe
             limiter: Arc::clone(&self.limiter),
             control: self.control.clone(),
         });
-        let account = account_of(&request);
+        let account = self.account_of(&request)?;
         stream::answer(request, move |call| {
             let service = Arc::clone(&service);
             let account = account.clone();
@@ -406,10 +421,16 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Symbolon for ClientSe
         let timeout = Duration::from_millis(timeout_ms.into());
         let verifiable = Verifiable::by(request.get_ref());
         let freshness = freshness_of(request.get_ref())?;
-        let (request, _share) = self.take(request)?;
+        let (request, _taken) = self.take(request)?;
         let read = Read { request: &request, freshness };
         let (index, key) = self.note(&in_flight, "show key", &request, self.core.show_key(read, timeout).await)?;
-        Ok(Response::new(KeyReply { index, key: key_bytes(key, verifiable), time_ms: self.core.clock_ms() }))
+        let activations = self.prove_keys(std::slice::from_ref(&key)).await?;
+        Ok(Response::new(KeyReply {
+            index,
+            key: key_bytes(key, verifiable),
+            time_ms: self.core.clock_ms(),
+            activations,
+        }))
     }
 
     async fn list_keys(&self, request: Request<Call>) -> Result<Response<ListKeysReply>, Status> {
@@ -417,12 +438,13 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Symbolon for ClientSe
         let signing_only = request.get_ref().signing_only;
         let verifiable = Verifiable::by(request.get_ref());
         let freshness = freshness_of(request.get_ref())?;
-        let (request, _share) = self.take(request)?;
+        let (request, _taken) = self.take(request)?;
         let read = Read { request: &request, freshness };
         let page = self.core.key_page(read, signing_only).await;
         let (index, keys, next) = self.note(&in_flight, "list keys", &request, page)?;
         Ok(Response::new(ListKeysReply {
             index,
+            activations: self.prove_keys(&keys).await?,
             keys: keys.into_iter().map(|key| key_bytes(key, verifiable)).collect(),
             next: next.unwrap_or_default(),
             time_ms: self.core.clock_ms(),
@@ -432,7 +454,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Symbolon for ClientSe
     async fn list_clients(&self, request: Request<Call>) -> Result<Response<ListClientsReply>, Status> {
         let in_flight = self.enter()?;
         let freshness = freshness_of(request.get_ref())?;
-        let (request, _share) = self.take(request)?;
+        let (request, _taken) = self.take(request)?;
         let read = Read { request: &request, freshness };
         let (index, clients, next) =
             self.note(&in_flight, "list clients", &request, self.core.list_clients(read).await)?;
@@ -445,7 +467,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Symbolon for ClientSe
         let attachment = request.get_ref().attachment.clone();
         let request = request.map(|query| query.call.unwrap_or_default());
         let freshness = freshness_of(request.get_ref())?;
-        let (request, _share) = self.take(request)?;
+        let (request, _taken) = self.take(request)?;
         let read = Read { request: &request, freshness };
         let (index, answer) =
             self.note(&in_flight, "query", &request, self.core.indexed_query(read, &attachment).await)?;
@@ -455,7 +477,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Symbolon for ClientSe
     async fn list_operations(&self, request: Request<Call>) -> Result<Response<ListOperationsReply>, Status> {
         let in_flight = self.enter()?;
         let freshness = freshness_of(request.get_ref())?;
-        let (request, _share) = self.take(request)?;
+        let (request, _taken) = self.take(request)?;
         let read = Read { request: &request, freshness };
         let (index, operations, next) =
             self.note(&in_flight, "list operations", &request, self.core.list_operations(read).await)?;
@@ -465,15 +487,16 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Symbolon for ClientSe
 
     async fn list_members(&self, request: Request<Call>) -> Result<Response<ListMembersReply>, Status> {
         let in_flight = self.enter()?;
-        let (request, _share) = self.take(request)?;
+        let (request, _taken) = self.take(request)?;
         let members = self.note(&in_flight, "list members", &request, self.core.list_members(&request).await)?;
-        Ok(Response::new(ListMembersReply { view: bytes_of(&members) }))
+        let vouchers = self.vouchers_of(&members.links)?.to_field().into();
+        Ok(Response::new(ListMembersReply { view: bytes_of(&members), vouchers }))
     }
 
     async fn status(&self, request: Request<Call>) -> Result<Response<StatusReply>, Status> {
         let in_flight = self.enter()?;
         let with_keys = !request.get_ref().without_keys;
-        let (request, _share) = self.take(request)?;
+        let (request, _taken) = self.take(request)?;
         let (status, problems) =
             self.note(&in_flight, "status", &request, self.core.health(&request, with_keys).await)?;
         let lease = bytes_of(&self.core.lease_view());
@@ -482,7 +505,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Symbolon for ClientSe
 
     async fn explain(&self, request: Request<Call>) -> Result<Response<ExplainReply>, Status> {
         let in_flight = self.enter()?;
-        let (request, _share) = self.take(request)?;
+        let (request, _taken) = self.take(request)?;
         let records = self.note(&in_flight, "explain", &request, self.core.explain(&request).await)?;
         let records = records.iter().map(bytes_of).collect();
         Ok(Response::new(ExplainReply { records, node: self.core.me().get().into() }))
@@ -490,7 +513,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Symbolon for ClientSe
 
     async fn doctor(&self, request: Request<Call>) -> Result<Response<DoctorReply>, Status> {
         let in_flight = self.enter()?;
-        let (request, _share) = self.take(request)?;
+        let (request, _taken) = self.take(request)?;
         let view = self.note(&in_flight, "doctor", &request, self.core.doctor(&request).await)?;
         Ok(Response::new(DoctorReply { view: bytes_of(&view) }))
     }
@@ -500,7 +523,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Symbolon for ClientSe
         let call = request.get_ref();
         let known_version = if call.all_commands { call.state_version.max(2) } else { 1 };
         let freshness = freshness_of(request.get_ref())?;
-        let (request, _share) = self.take(request)?;
+        let (request, _taken) = self.take(request)?;
         let read = Read { request: &request, freshness };
         let (index, answer) =
             self.note(&in_flight, "read policies", &request, self.core.policies_answer(read, known_version).await)?;
@@ -509,7 +532,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Symbolon for ClientSe
     async fn audit(&self, request: Request<Call>) -> Result<Response<AuditReply>, Status> {
         let in_flight = self.enter()?;
         let freshness = freshness_of(request.get_ref())?;
-        let (request, _share) = self.take(request)?;
+        let (request, _taken) = self.take(request)?;
         let read = Read { request: &request, freshness };
         let answer = self.note(&in_flight, "audit", &request, self.core.audit(read).await)?;
         Ok(Response::new(AuditReply { answer: answer.into() }))
@@ -517,14 +540,14 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Symbolon for ClientSe
 
     async fn show_blame(&self, request: Request<Call>) -> Result<Response<BlameReply>, Status> {
         let in_flight = self.enter()?;
-        let (request, _share) = self.take(request)?;
+        let (request, _taken) = self.take(request)?;
         let proofs = self.note(&in_flight, "show blame", &request, self.core.show_blame(&request).await)?;
         Ok(Response::new(BlameReply { proofs: bytes_of(&proofs) }))
     }
 
     async fn read_events(&self, request: Request<Call>) -> Result<Response<EventsReply>, Status> {
         let in_flight = self.enter()?;
-        let (request, _share) = self.take(request)?;
+        let (request, _taken) = self.take(request)?;
         let page = self.note(&in_flight, "read events", &request, self.core.read_events(&request).await)?;
         Ok(Response::new(EventsReply { page: bytes_of(&page) }))
     }

@@ -1,5 +1,6 @@
 //! What a node tells a client about the generation of an RSA version.
 
+use crate::base::identity::voucher::Vouchers;
 use crate::holder::fresh::Report;
 use crate::model::suite::RsaSize;
 use crate::state::keys::rsa_jobs::RsaGeneration;
@@ -13,7 +14,8 @@ pub enum GenerationStatus {
     Running(RsaGeneration),
     /// The job is done, and a version of this size waits for its backup.
     Staged(RsaSize),
-    /// The version has replaced an earlier one. The report is that of the activation's barrier.
-    Activated(Report),
+    /// The version has replaced an earlier one. The report is that of the activation's barrier, and comes with its
+    /// vouchers in a strict cluster.
+    Activated(Report, Vouchers),
 }
-crate::wire_enum!(GenerationStatus { 0 => Other, 1 => Running(job), 2 => Staged(size), 3 => Activated(report) });
+crate::wire_enum!(GenerationStatus { 0 => Other, 1 => Running(job), 2 => Staged(size), 3 => Activated(report, vouchers) });

@@ -9,6 +9,7 @@ pub mod events;
 pub(crate) mod generation;
 pub mod peer;
 pub mod readiness;
+pub(crate) mod strict;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "tests")]
 mod tests;

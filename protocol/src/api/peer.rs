@@ -11,6 +11,7 @@ use crate::command::entry::Payload;
 use crate::command::membership::Link;
 use crate::command::record::Record;
 use crate::command::request::SignedRequest;
+use crate::command::vouched;
 use crate::crypto::merkle::Head;
 use crate::format::v1::genesis::{NewStore, StartCertificate};
 use crate::format::v1::outcome::Outcome;
@@ -209,6 +210,7 @@ impl PeerCall {
     /// Whether an encoded call is a FROST round, a request for a nonce batch or an evaluation.
     #[must_use]
     pub fn is_holder_call(encoded: &[u8]) -> bool {
+        let encoded = vouched::split(encoded).map_or(encoded, |(_, call)| call);
         matches!(encoded, [_, 8 | 9 | 13 | 14 | EVALUATE | ENVELOPE, ..])
     }
 }

@@ -1,8 +1,12 @@
 //! The Ed25519 identities of nodes and clients. Verification is always strict, and signatures are bound to a domain and
 //! a cluster.
 
-mod committing;
+pub(crate) mod committing;
+mod kinds;
+mod ml_dsa;
 pub(crate) mod voucher;
+
+use std::sync::Arc;
 
 use curve25519_dalek_5::EdwardsPoint;
 use ed25519_dalek::{Signer as _, SigningKey, VerifyingKey};
@@ -281,7 +285,7 @@ enum Secret {
     /// As in RFC 8032.
     Plain(SigningKey),
     /// The public key commits to an ML-DSA key.
-    Committing(Box<CommittingKey>),
+    Committing(Arc<CommittingKey>),
 }
 
 impl Identity {
@@ -294,7 +298,8 @@ impl Identity {
     pub fn from_seed(seed: &[u8; 32]) -> Self {
         Self(Secret::Plain(SigningKey::from_bytes(seed)))
     }
-    /// The seed. Use it only to store the identity and to derive keys from it, such as that of the TLS certificate.
+    /// The seed. Use it only to store the identity and to derive keys from it. It does not say whether the identity is
+    /// one for a strict cluster, which [`Identity::from_seed`] never creates.
     #[must_use]
     pub fn expose_seed(&self) -> &[u8; 32] {
         match &self.0 {
@@ -317,7 +322,11 @@ impl Identity {
     }
     /// Signs for a domain that is named by its tag. [`Domain`] is released and gains no variant.
     pub(crate) fn sign_tagged(&self, tag: &str, cluster: &ClusterId, payload: &[u8]) -> Signature {
-        self.sign_raw(&tagged_preimage(tag, cluster, payload))
+        debug_assert!(kinds::protection_of(tag).is_some(), "the table of kinds lacks {tag}");
+        match &self.0 {
+            Secret::Plain(_) => self.sign_raw(&tagged_preimage(tag, cluster, payload)),
+            Secret::Committing(key) => key.sign_tagged(tag, cluster, payload),
+        }
     }
     /// Signs a checkpoint cosignature, in the format that external verifiers expect. Only this and
     /// [`Identity::sign_webhook`] sign without a domain. They cannot collide: every other preimage begins with a zero
@@ -334,7 +343,7 @@ impl Identity {
     fn sign_raw(&self, message: &[u8]) -> Signature {
         match &self.0 {
             Secret::Plain(key) => Signature(key.sign(message).to_bytes()),
-            Secret::Committing(key) => key.sign(message),
+            Secret::Committing(key) => key.sign_raw(message),
         }
     }
 }

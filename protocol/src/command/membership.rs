@@ -12,6 +12,7 @@ mod signers;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 pub(crate) mod tests;
+pub(crate) mod vouched;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -21,13 +22,15 @@ use super::request::{Action, RequestBody, SignedRequest, VerifiedRequest};
 use crate::base::collect::CollectMap as _;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{ClusterId, Digest, Name, NodeId, StoreId};
+use crate::base::identity::voucher::Vouchers;
 use crate::base::identity::{Domain, PublicKey, Signature, tagged_hash};
 use crate::base::limits;
-use crate::base::wire::{WireError, decode, encode};
+use crate::base::wire::{Wire, WireError, decode, encode};
 use crate::crypto::merkle::{Head, Leaf, includes_last};
 use crate::format::v1::certificate::Activation;
 use crate::format::v1::genesis::{Genesis, Member, MemberRole, hex_lines};
 use crate::format::v1::outcome::Outcome;
+use crate::format::v5::strictness::Strictness;
 
 /// The rules for membership changes that differ between state versions.
 #[derive(Clone, Copy)]
@@ -297,6 +300,9 @@ pub struct Followed {
     /// The earlier memberships, starting with genesis.
     before: Vec<Arc<Membership>>,
     links: Vec<Arc<Link>>,
+    strictness: Strictness,
+    /// In a strict cluster, the vouchers of each link.
+    vouchers: Vec<Arc<Vouchers>>,
 }
 
 impl Followed {
@@ -310,7 +316,8 @@ impl Followed {
     #[must_use]
     pub fn genesis(genesis: &Genesis) -> Self {
         let newest = Arc::new(Membership::genesis(genesis));
-        Self { cluster: genesis.cluster_id(), newest, before: Vec::new(), links: Vec::new() }
+        let (before, links, vouchers) = Default::default();
+        Self { cluster: genesis.cluster_id(), newest, before, links, strictness: Strictness::of(genesis), vouchers }
     }
 
     /// The newest verified membership version.
@@ -359,8 +366,13 @@ impl Followed {
     /// Verifies and appends the next link.
     ///
     /// # Errors
-    /// [`ChainError`] for the first check that fails. The chain is then unchanged.
-    pub fn take(&mut self, mut link: Link) -> Result<(), ChainError> {
+    /// [`ChainError`] for the first check that fails. The chain is then unchanged. A link of a strict cluster always
+    /// fails here, since it needs its vouchers.
+    pub fn take(&mut self, link: Link) -> Result<(), ChainError> {
+        self.take_vouched(link, &Vouchers::default())
+    }
+
+    fn take_vouched(&mut self, mut link: Link, offered: &Vouchers) -> Result<(), ChainError> {
         let expected = self.version().saturating_add(1);
         let head = &link.place.head;
         let after_last = self.links.last().is_none_or(|last| last.place.head.index < head.index);
@@ -385,10 +397,13 @@ impl Followed {
         }
         let voters = before.voters();
         let endorsers = endorsers(&self.cluster, &voters, head, &link.heads);
-        if !is_majority(endorsers.len(), voters.len()) {
+        link.heads.retain(|node, _| endorsers.contains(node));
+        let vouchers = self.strictness.is_strict().then(|| vouched::keep(&mut link, &self.cluster, &voters, offered));
+        let vouchers = vouchers.transpose()?;
+        if !is_majority(link.heads.len(), voters.len()) {
             return Err(ChainError::Heads);
         }
-        link.heads.retain(|node, _| endorsers.contains(node));
+        self.vouchers.extend(vouchers.map(Arc::new));
         self.before.push(std::mem::replace(&mut self.newest, Arc::new(next)));
         self.links.push(Arc::new(link));
         Ok(())
@@ -399,14 +414,7 @@ impl Followed {
     /// # Errors
     /// [`ChainError`] for the first invalid link. The links before it stay appended.
     pub fn take_all(&mut self, links: impl IntoIterator<Item = Link>) -> Result<usize, ChainError> {
-        let mut appended = 0;
-        for link in links {
-            if link.place.head.membership > self.version() {
-                self.take(link)?;
-                appended += 1;
-            }
-        }
-        Ok(appended)
+        vouched::take_links(self, links, &Vouchers::default())
     }
 
     /// The most recent record of a current or former member.
@@ -445,6 +453,15 @@ crate::wire_struct!(JoinTicket { cluster, version, links });
 
 const TICKET_HEAD: &str = "symbolon-ticket-v1";
 
+fn parse_ticket_file<T: Wire>(text: &str, head: &str, most_bytes: usize) -> Result<T, WireError> {
+    let mut lines = text.lines();
+    if text.len() > most_bytes || lines.next().map(str::trim) != Some(head) {
+        return Err(WireError::Invalid("the first line of a join ticket"));
+    }
+    let digits: String = lines.map(str::trim).filter(|line| !line.starts_with('#')).collect();
+    decode(&hex::decode(digits).map_err(|_| WireError::Invalid("the hexadecimal of a join ticket"))?)
+}
+
 impl JoinTicket {
     /// A ticket with every link of `followed`.
     #[must_use]
@@ -458,12 +475,7 @@ impl JoinTicket {
     /// # Errors
     /// [`WireError`] if the text is not a ticket.
     pub fn parse_file(text: &str) -> Result<Self, WireError> {
-        let mut lines = text.lines();
-        if text.len() > limits::TICKET_BYTES || lines.next().map(str::trim) != Some(TICKET_HEAD) {
-            return Err(WireError::Invalid("the first line of a join ticket"));
-        }
-        let digits: String = lines.map(str::trim).filter(|line| !line.starts_with('#')).collect();
-        decode(&hex::decode(digits).map_err(|_| WireError::Invalid("the hexadecimal of a join ticket"))?)
+        parse_ticket_file(text, TICKET_HEAD, limits::TICKET_BYTES)
     }
 
     /// Encodes the ticket as a file.
@@ -478,11 +490,15 @@ impl JoinTicket {
     /// A message if the ticket is for another cluster, has an invalid link, or does not reach the version that it
     /// names.
     pub fn follow(self, genesis: &Genesis) -> Result<Followed, String> {
-        if self.cluster != genesis.cluster_id() {
-            return Err(format!("the join ticket is for cluster {}, this is {}", self.cluster, genesis.cluster_id()));
+        self.extend(Followed::genesis(genesis), &Vouchers::default())
+    }
+
+    fn extend(self, mut followed: Followed, vouchers: &Vouchers) -> Result<Followed, String> {
+        if self.cluster != followed.cluster {
+            return Err(format!("the join ticket is for cluster {}, this is {}", self.cluster, followed.cluster));
         }
-        let mut followed = Followed::genesis(genesis);
-        followed.take_all(self.links).map_err(|error| format!("the join ticket does not verify: {error}"))?;
+        vouched::take_links(&mut followed, self.links, vouchers)
+            .map_err(|error| format!("the join ticket does not verify: {error}"))?;
         if followed.version() != self.version {
             return Err("the join ticket does not lead to the version that it names".to_owned());
         }

@@ -10,3 +10,4 @@ pub mod request;
 pub(crate) mod statement;
 pub mod usage;
 pub(crate) mod usage_search;
+pub(crate) mod vouched;

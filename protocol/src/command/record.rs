@@ -1,7 +1,9 @@
 //! History records: the preimages of the Merkle tree's leaves.
 
 use super::entry::{Entry, LogEntry, Payload};
+use super::vouched::VouchedEntry;
 use crate::base::id::{Digest, RequestId};
+use crate::base::identity::voucher::is_unvouched;
 use crate::base::wire::{Bytes, decode};
 use crate::crypto::merkle::Leaf;
 use crate::format::v1::outcome::Outcome;
@@ -32,7 +34,7 @@ impl Content {
     #[must_use]
     pub fn entry(&self) -> Option<Entry> {
         match self {
-            Self::Entry(Bytes(bytes)) => decode(bytes).ok(),
+            Self::Entry(Bytes(bytes)) => decode::<VouchedEntry>(bytes).ok().map(|vouched| vouched.entry),
             Self::Blank | Self::Membership(_) => None,
         }
     }
@@ -82,14 +84,18 @@ impl Record {
         let entry = self.content.log_entry().digest();
         Leaf { index: self.index, entry, outcome: self.outcome.digest(), writes: self.writes }
     }
-    /// The decoded [`Entry`], if the record holds a well-formed one.
+    /// The decoded [`Entry`], if the record holds a well-formed one. An entry that a strict cluster refused for its
+    /// vouchers is nobody's, and yields `None`.
     #[must_use]
     pub fn entry(&self) -> Option<Entry> {
-        self.content.entry()
+        self.content.entry().filter(|_| !self.is_unvouched())
     }
     /// The request id, if the record holds a client request.
     #[must_use]
     pub fn request_id(&self) -> Option<RequestId> {
-        self.content.request_id()
+        self.content.request_id().filter(|_| !self.is_unvouched())
+    }
+    pub(crate) fn is_unvouched(&self) -> bool {
+        matches!(&self.outcome, Outcome::Refused(refusal) if is_unvouched(refusal))
     }
 }

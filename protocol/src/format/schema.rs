@@ -287,6 +287,10 @@ pub mod replicated {
         LINEAGES = 0x94, lineage(id: &PublicKey => id.as_bytes());
         /// The size and the place in the queue of a running or waiting RSA key generation.
         RSA_JOBS = 0x95, rsa_job(id: &OperationId => id.as_bytes());
+        /// In a strict cluster, the vouchers for the request and the endorsements of a link.
+        LINK_VOUCHERS = 0x96, link_vouchers(version: u64 => version.to_be_bytes());
+        /// In a strict cluster, the voucher for a proposal that may become a link.
+        PROPOSAL_VOUCHERS = 0x97, proposal_vouchers(request: &Digest => request.as_bytes());
         /// Who imports or imported a version into this cluster, and its public key.
         IMPORTS = b'\'', import(id: &KeyId => id.as_bytes(), number: KeyVersion => number.get().to_be_bytes());
         /// A credential lease, by mount and id.
@@ -386,6 +390,12 @@ pub mod private {
         START = b'S', start();
         /// Proof that a voter equivocated, by signing two conflicting histories; by voter.
         EQUIVOCATIONS = b'q', equivocation(node: NodeId => node.get().to_be_bytes());
+        /// In a strict cluster, the vouchers for a proof of equivocation; by voter.
+        EQUIVOCATION_VOUCHERS = b'Q', equivocation_vouchers(node: NodeId => node.get().to_be_bytes());
+        /// In a strict cluster, the vouchers for the start certificate (singleton).
+        START_VOUCHERS = b'V', start_vouchers();
+        /// In a strict cluster, the voucher for a voter's last signature on the head of a snapshot; by voter.
+        HEAD_VOUCHERS = b'h', head_vouchers(node: NodeId => node.get().to_be_bytes());
         /// A blame against another node, numbered from 1 for each node.
         BLAMES = b'B', blame(accused: NodeId => accused.get().to_be_bytes(), number: u64 => number.to_be_bytes());
         /// A finding that this node reported, by number.

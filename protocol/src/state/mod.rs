@@ -31,9 +31,9 @@ pub use self::access::{data_grants, login_roles, policies, principals, proposals
 use self::audit::history;
 pub use self::audit::{anchors, log_key, revocations};
 pub use self::backup::{backups, custody, restore};
-use self::cluster::upgrade;
 pub use self::cluster::upgrade::{LACKING, SupportRecord, support_of};
 pub use self::cluster::{clock, links, members};
+use self::cluster::{strict, upgrade};
 use self::handler::Execution;
 pub use self::keys::next_destruction;
 pub use self::keys::rotations::due_rotations;
@@ -52,16 +52,19 @@ pub use self::shares::{OwedErasure, owed_erasures, owes_witness};
 use self::shares::{operations, redistributions, upkeep};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, KeyId, KeyVersion};
+use crate::base::identity::voucher::Vouchers;
 use crate::base::limits;
 use crate::base::table::{Overlay, StoreFault, Tables, Transaction, read, rows};
 use crate::base::wire::encode;
 use crate::command::entry::{Entry, LogEntry, Payload};
 use crate::command::request::{AsCommand, Command, RequestBody, SignedRequest, VerifiedRequest};
+use crate::command::vouched::VouchedEntry;
 use crate::crypto::merkle::{Head, Leaf};
 use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::Activation;
 use crate::format::v1::genesis::{Genesis, StartCertificate};
 use crate::format::v1::outcome::Outcome;
+use crate::format::v5::strictness::Strictness;
 use crate::model::change::Change;
 
 /// Why an entry changed nothing: it was refused, or the store failed and the node must stop.
@@ -205,13 +208,17 @@ fn apply_normal(
     bytes: &[u8],
 ) -> Result<Outcome, StoreFault> {
     let mut cluster = records::cluster(tables)?;
-    let entry: Entry = match Rules::of(cluster.state_version)?.decode(bytes) {
-        Ok(entry) => entry,
+    let VouchedEntry { entry, vouchers } = match split_stop(decode_entry(tables, genesis, &cluster, bytes))? {
+        Ok(vouched) => vouched,
         Err(refusal) => return Ok(Outcome::Refused(refusal)),
     };
     let advance = clock::Advance::begin(tables, &mut cluster, entry.time_ms)?;
+    let vouched_payload = (!vouchers.is_empty()).then(|| entry.payload.clone());
     let result = apply_payload(tables, genesis, &mut cluster, index, entry.payload);
     let outcome = settle(tables, result)?;
+    if let Some(payload) = vouched_payload {
+        strict::keep_vouchers(tables, &payload, &vouchers, &outcome)?;
+    }
     // A replayed request returns its original outcome, which must not lower either version.
     match outcome {
         Outcome::Upgraded { to } if to > cluster.state_version => {
@@ -230,6 +237,23 @@ fn apply_normal(
     backup::restore::steps::settle(tables)?;
     backup::journal::record(tables, index)?;
     Ok(outcome)
+}
+
+/// Decodes an entry under the rules in force, and checks the vouchers that a strict cluster needs.
+fn decode_entry(
+    tables: &impl Tables,
+    genesis: &Genesis,
+    cluster: &ClusterRecord,
+    bytes: &[u8],
+) -> Result<VouchedEntry, Stop> {
+    let rules = Rules::of(cluster.state_version)?;
+    if !Strictness::of(genesis).is_strict() {
+        return Ok(VouchedEntry { entry: rules.decode(bytes)?, vouchers: Vouchers::default() });
+    }
+    let vouched: VouchedEntry = rules.decode(bytes)?;
+    let signatures = strict::of_payload(tables, &vouched.entry.payload)?;
+    strict::check_entry_vouchers(&cluster.cluster, &signatures, &vouched.vouchers)?;
+    Ok(vouched)
 }
 
 /// Turns a refusal into an outcome, and discards what was written before it.
@@ -259,7 +283,7 @@ fn apply_payload(
     }
     match payload {
         Payload::Start(_) | Payload::Tick => Ok(Outcome::Noted),
-        Payload::Request(request) => Ok(apply_request(tables, cluster, index, &request)?),
+        Payload::Request(request) => Ok(apply_request(tables, Strictness::of(genesis), cluster, index, &request)?),
         Payload::Generate(vote) => operations::vote(tables, cluster, vote),
         Payload::Witness(witness) => shares::witness(tables, cluster, &witness),
         Payload::Expire { operation, epoch } => operations::expire(tables, cluster, &operation, epoch),
@@ -295,11 +319,12 @@ fn start(
 /// returns the same outcome.
 fn apply_request(
     tables: &mut Transaction<'_>,
+    strictness: Strictness,
     cluster: &ClusterRecord,
     index: u64,
     request: &SignedRequest,
 ) -> Result<Outcome, StoreFault> {
-    let verified = match verify_request(Rules::of(cluster.state_version)?, cluster, request) {
+    let verified = match verify_request(Rules::of(cluster.state_version)?, strictness, cluster, request) {
         Ok(verified) => verified,
         Err(refusal) => return Ok(Outcome::Refused(refusal)),
     };
@@ -338,6 +363,7 @@ fn apply_request(
 /// Checks a committed request's size, encoding and signatures, and that the state version in force supports it.
 fn verify_request(
     rules: &Rules,
+    strictness: Strictness,
     cluster: &ClusterRecord,
     request: &SignedRequest,
 ) -> Result<VerifiedRequest<Command>, Refusal> {
@@ -346,6 +372,9 @@ fn verify_request(
     rules.decode::<RequestBody<Command>>(&request.body.0)?;
     let verified = request.verify_committed(&cluster.cluster)?;
     rules.admit(verified.body())?;
+    if strictness.is_strict() {
+        strict::check_strict_command(&verified.body().action)?;
+    }
     Ok(verified)
 }
 

@@ -14,6 +14,7 @@ use crate::format::v1::certificate::{Activation, CertificateCore, KeyCertificate
 use crate::format::v1::genesis::{Genesis, Member};
 use crate::format::v1::key::{Purpose, Suite};
 use crate::format::v1::outcome::Outcome;
+use crate::format::v5::strictness::Strictness;
 pub use crate::format::{FIRST_STATE_VERSION, STATE_VERSION};
 use crate::model::lifecycle::{Event, KeyState, Verdict, decide};
 
@@ -298,10 +299,11 @@ crate::wire_struct!(RequestRecord { digest, expires_ms, outcome });
 /// The tables before the first entry.
 #[must_use]
 pub fn initial(genesis: &Genesis) -> BTreeMap<Vec<u8>, Vec<u8>> {
+    let strictness = Strictness::of(genesis);
     let record = ClusterRecord {
         cluster: genesis.cluster_id(),
         name: genesis.name.clone(),
-        state_version: FIRST_STATE_VERSION,
+        state_version: strictness.first_state_version(),
         membership: 0,
         time_ms: 0,
         started: false,
@@ -312,6 +314,9 @@ pub fn initial(genesis: &Genesis) -> BTreeMap<Vec<u8>, Vec<u8>> {
         tables.insert(schema::member(*id), encode(member));
     }
     tables.extend(super::cluster::members::initial(genesis));
+    if strictness.is_strict() {
+        tables.insert(schema::settings(), encode(&BTreeSet::from([crate::model::settings::Setting::PostQuantum])));
+    }
     for (name, key) in &genesis.administrators {
         let grant = Grant { role: crate::command::request::Role::Admin, keys: "*".to_owned() };
         let grants = BTreeSet::from([grant]);

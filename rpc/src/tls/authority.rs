@@ -16,7 +16,7 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use symbolon_protocol::identity::{Identity, PublicKey};
 
-use super::{CertificateSigner, TlsError, certificate, parameters};
+use super::{IdentitySigner, TlsError, certified_key, parameters};
 
 /// The name in the P-256 certificate. A client that sends it as the server name (SNI) gets that certificate.
 pub const MEMBER_NAME: &str = "symbolon-member";
@@ -69,18 +69,15 @@ pub(super) struct Certificates {
 
 impl Certificates {
     pub(super) fn new(identity: &Identity, provider: &CryptoProvider) -> Result<Self, TlsError> {
-        let (own, key) = certificate(identity)?;
-        let pinned = CertifiedKey::from_der(vec![own], key, provider)?;
-
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let mut params = parameters(MEMBER_NAME, vec![MEMBER_NAME.to_owned()])?;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.use_authority_key_identifier_extension = true;
-        let issuer = Issuer::new(authority(&identity.public())?, CertificateSigner::new(identity));
+        let issuer = Issuer::new(authority(&identity.public())?, IdentitySigner::new(identity));
         let leaf = params.signed_by(&key, &issuer)?.der().clone();
         let chained = CertifiedKey::from_der(vec![leaf], key.into(), provider)?;
-        Ok(Self { pinned: Arc::new(pinned), chained: Arc::new(chained) })
+        Ok(Self { pinned: certified_key(identity)?, chained: Arc::new(chained) })
     }
 }
 

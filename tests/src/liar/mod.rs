@@ -237,7 +237,7 @@ impl Symbolon for Proxy {
         tokio::time::sleep(delay).await;
         let reply = self.honest().list_members(request.into_inner()).await?.into_inner();
         let view = falsified(&reply.view, self.telling.lies.lock().expect("a sound lie").members);
-        Ok(Response::new(view.map_or(reply, |view| ListMembersReply { view: view.into() })))
+        Ok(Response::new(ListMembersReply { view: view.map_or(reply.view, Into::into), ..reply }))
     }
     async fn list_operations(&self, request: Request<Call>) -> Answer<ListOperationsReply> {
         Ok(Response::new(self.honest().list_operations(request.into_inner()).await?.into_inner()))

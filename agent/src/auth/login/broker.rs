@@ -285,6 +285,7 @@ impl Broker {
             let (subject, _) = found.ok_or_else(|| Failure::Refused("invalid role or secret ID".to_owned()))?;
             return Ok((subject.clone(), Value::Null));
         };
+        jwt::check_strict(self.minter.strictness(), login.credential.trim())?;
         let issuer = self.issuers.of_role(&role.role.name, &rule.issuer)?;
         let settings = &issuer.settings;
         if let Some((own, _)) = settings.mount.as_ref().zip(login.mount).filter(|(own, asked)| own != asked) {

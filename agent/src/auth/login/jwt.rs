@@ -10,6 +10,7 @@ use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, crypto, get_current_
 use serde::Deserialize;
 use serde_json::Value;
 use symbolon_client::oidc::NONCE_PREFIX;
+use symbolon_protocol::internal::strict::Strictness;
 
 pub(in crate::auth) use self::registered::Expected;
 use super::failure::{Failure, refused};
@@ -112,6 +113,19 @@ pub(in crate::auth) async fn verify(issuer: &Issuer, expected: &Expected<'_>, to
     }
     check_signature(issuer, expected, &signed).await?;
     expected.check(&signed.decoded_claims(), get_current_timestamp())
+}
+
+/// In a strict cluster, refuses a token that is signed on a curve: a broker would open a real session for a forgery.
+pub(in crate::auth) fn check_strict(strictness: Strictness, token: &str) -> Result<(), Failure> {
+    if !strictness.is_strict() {
+        return Ok(());
+    }
+    match parse(token)?.scheme {
+        Scheme::Library(algorithm) if algorithm.family() == AlgorithmFamily::Rsa => Ok(()),
+        Scheme::Library(_) | Scheme::Es512 => {
+            refused("the cluster is strict, and takes no token that is signed on a curve: have the issuer use RSA")
+        }
+    }
 }
 
 /// Fetches the issuer's keys again if none of the known ones has signed the token.

@@ -16,6 +16,7 @@ use symbolon_client::{Error, Name};
 use symbolon_files::escape;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::internal::secret_id_hash;
+use symbolon_protocol::internal::strict::Strictness;
 use zeroize::Zeroizing;
 
 use super::entity::{self, ShownEntity};
@@ -23,6 +24,7 @@ use super::lifetime::Lifetime;
 use super::settings::{MountSettings, Subject, TokenSettings, admits, parse};
 use super::{Sought, approle, jwt, kubernetes};
 use crate::auth::delegator::{Delegator, is_no_owner};
+use crate::auth::login::jwt::check_strict;
 use crate::auth::login::limiter::{Source, network};
 use crate::auth::login::{Failure, Login, refused};
 use crate::auth::sessions::{Minter, Purpose};
@@ -277,6 +279,10 @@ impl Mount {
     async fn authenticate(&self, role: &Role, login: &Login<'_>) -> Result<(Subject, TokenSettings), Failure> {
         let servers = &self.delegator.methods.servers;
         let record = &role.record;
+        if self.method() != AuthMethod::AppRole {
+            let genesis = self.delegator.backend().client().trust().genesis();
+            check_strict(Strictness::of(genesis), login.credential.trim())?;
+        }
         match self.method() {
             AuthMethod::AppRole => {
                 let hash = secret_id_hash(login.credential);

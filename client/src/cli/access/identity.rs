@@ -4,7 +4,7 @@ use clap::Subcommand;
 use rand_core::OsRng;
 use symbolon_client::keyfile;
 use symbolon_files::secret::SecretFile;
-use symbolon_protocol::identity::Identity;
+use symbolon_protocol::internal::strict::Strictness;
 
 use super::json;
 use crate::cli::common::context::Context;
@@ -13,7 +13,7 @@ use crate::cli::common::out::Done;
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Create an identity: FILE (keep it private) and FILE.pub (give it to the administrator)
-    New(File),
+    New(New),
     /// Print the public key of an identity
     Show(File),
 }
@@ -26,14 +26,24 @@ pub(crate) struct File {
     file: Option<SecretFile>,
 }
 
+#[derive(Debug, clap::Args)]
+pub(crate) struct New {
+    #[command(flatten)]
+    file: File,
+    /// Commit to an ML-DSA key, as a strict cluster needs [default: if the configured cluster is strict]
+    #[arg(long)]
+    strict: bool,
+}
+
 pub(crate) fn run(context: &Context, command: Command) -> Done {
-    let (file, is_new) = match command {
-        Command::New(args) => (args.file, true),
-        Command::Show(args) => (args.file, false),
+    let (file, new) = match command {
+        Command::New(New { file, strict: true }) => (file.file, Some(Strictness::Strict)),
+        Command::New(New { file, strict: false }) => (file.file, Some(context.strictness())),
+        Command::Show(args) => (args.file, None),
     };
     let file = file.map_or_else(|| context.identity_path(), |file| Ok(file.expose().to_owned()))?;
-    let public = if is_new {
-        let identity = Identity::generate(&mut OsRng);
+    let public = if let Some(strictness) = new {
+        let identity = strictness.generate(&mut OsRng);
         keyfile::create(&file, &identity)?;
         identity.public()
     } else {
@@ -43,7 +53,7 @@ pub(crate) fn run(context: &Context, command: Command) -> Done {
         let document = json::Identity { file: file.display().to_string(), public_key: public.to_string() };
         return context.out.json(&document);
     }
-    if is_new {
+    if new.is_some() {
         context.out.note(&format!("created {} and {}", file.display(), keyfile::public_path(&file).display()));
     }
     context.out.line(&public.to_string())

@@ -14,6 +14,7 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::evaluate::Label;
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::NodeId;
+use symbolon_protocol::internal::strict::Strictness;
 use symbolon_protocol::multiparty::PROGRESS;
 
 use super::out::{Done, Out, Stop, Style, usage};
@@ -149,6 +150,11 @@ impl Context {
     /// The founding document, for what needs no cluster.
     pub(crate) fn genesis(&self) -> Done<Genesis> {
         Ok(load_genesis(&self.connection()?.genesis_path()?)?)
+    }
+
+    /// The strictness of the configured cluster; off if there is none.
+    pub(crate) fn strictness(&self) -> Strictness {
+        self.genesis().map(|genesis| Strictness::of(&genesis)).unwrap_or_default()
     }
 
     /// Whether a flag or variable names the genesis file, and not a profile.

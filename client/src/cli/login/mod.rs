@@ -28,8 +28,8 @@ use symbolon_files::output::Output;
 use symbolon_files::secret::SecretFile;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::genesis::Genesis;
-use symbolon_protocol::id::ClusterId;
 use symbolon_protocol::identity::Identity;
+use symbolon_protocol::internal::strict::Strictness;
 use symbolon_protocol::wire::encode;
 use zeroize::Zeroizing;
 
@@ -93,7 +93,9 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     let profile = args.save_as.as_ref().unwrap_or(&args.role).to_string();
     let connection = connection_for(context, &profile)?;
     let expected = expected_cluster(context, &connection)?;
-    let identity = Identity::generate(&mut OsRng);
+    let strictness = expected.as_ref().map(Strictness::of).unwrap_or_default();
+    let expected = expected.map(|genesis| genesis.cluster_id());
+    let identity = strictness.generate(&mut OsRng);
     let credential = match &args.token_file {
         Some(file) => read_secret(file)?,
         None => sign_in(context, &args, &nonce_for(&identity.public())).await?,
@@ -109,6 +111,11 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
         let hint = "check --agent; for another cluster, give its --genesis or choose another profile with --save-as";
         return Err(Error::new(ErrorCode::WrongCluster, message).with_hint(hint).into());
     }
+    if Strictness::of(&genesis) != strictness {
+        let message = "the agent serves a strict cluster, whose sessions need another kind of identity";
+        let hint = "log in again with --genesis, and the cluster's genesis file from its administrators";
+        return Err(Error::new(ErrorCode::InvalidArgument, message).with_hint(hint).into());
+    }
     let profiles = save(&profile, &connection, (&identity, &genesis))?;
     session::show(context, &connection.connect(connection.load()?).await?).await?;
     if profiles.default.as_ref() != Some(&profile) || context.names_genesis() {
@@ -117,13 +124,13 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     Ok(())
 }
 
-/// The cluster of the genesis file that was given, or else of the profile's last login.
-fn expected_cluster(context: &Context, profile: &Connection) -> Done<Option<ClusterId>> {
+/// The genesis file that was given, or else that of the profile's last login.
+fn expected_cluster(context: &Context, profile: &Connection) -> Done<Option<Genesis>> {
     let path = match context.names_genesis() {
         true => context.connection()?.genesis.clone(),
         false => profile.genesis.clone().filter(|path| path.exists()),
     };
-    Ok(path.as_deref().map(load_genesis).transpose()?.map(|genesis| genesis.cluster_id()))
+    Ok(path.as_deref().map(load_genesis).transpose()?)
 }
 
 /// The files of a login's profile. It never replaces a profile that has a client's identity.

@@ -196,13 +196,13 @@ impl Client {
         key.demand(version)?;
         let started = Instant::now();
         let check = |reply: v1::QueryReply| {
-            let GenerationStatus::Activated(report) = read("generation", &reply.answer)? else {
+            let GenerationStatus::Activated(report, vouchers) = read("generation", &reply.answer)? else {
                 return Err(Refusal::new(
                     ErrorCode::NotFresh,
                     format!("this node has not activated version {version}"),
                 ));
             };
-            check_activation(self.trust(), key, version, report)
+            check_activation(self.trust(), key, version, (report, &vouchers))
         };
         let ask = async |client: Self| {
             let request = client.prepare_show(key.view.id, version)?;
@@ -420,7 +420,7 @@ fn running(status: GenerationStatus) -> Option<RsaGeneration> {
 fn pending_size(status: GenerationStatus) -> Option<RsaSize> {
     match status {
         GenerationStatus::Running(RsaGeneration { size, .. }) | GenerationStatus::Staged(size) => Some(size),
-        GenerationStatus::Activated(_) | GenerationStatus::Other => None,
+        GenerationStatus::Activated(..) | GenerationStatus::Other => None,
     }
 }
 

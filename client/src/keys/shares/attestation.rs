@@ -10,6 +10,7 @@ use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::genesis::{Genesis, Member};
 use symbolon_protocol::id::{Digest, KeyVersion, Name};
+use symbolon_protocol::internal::strict::follow_on_curve;
 use symbolon_protocol::membership::JoinTicket;
 use symbolon_protocol::request::{KeyCommand, VersionSelector};
 
@@ -80,7 +81,7 @@ pub fn verify(attestation: &Attestation, genesis: &Genesis, challenge: &str) -> 
     if attestation.challenge != challenge {
         return Err(failed("the attestation answers another challenge"));
     }
-    let followed = attestation.membership.clone().follow(genesis);
+    let followed = follow_on_curve(attestation.membership.clone(), genesis);
     let followed = followed.map_err(|why| failed(format!("the attestation's membership does not verify: {why}")))?;
     let members = |version| followed.at(version).map(|membership| &membership.members);
     attestation.certificate.verify_under(&genesis.cluster_id(), members).map_err(|why| failed(why.to_string()))?;

@@ -22,12 +22,12 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until, timeout};
 use tonic::Status;
 
-use super::outbox::{Answer, Delivered, Invalid, Lane, Letter, Period, Waiting};
+use super::outbox::{Answer, Beside, Delivered, Invalid, Lane, Letter, Period, Waiting};
 use crate::base::lock;
 use crate::transport::client::Client;
 use crate::transport::link::Link;
 use crate::transport::link::pipeline::Pipeline;
-use crate::trust::{bad, read};
+use crate::trust::{bad, read, read_vouchers};
 
 /// The first state version with envelopes.
 const STATE_VERSION: u32 = 3;
@@ -151,24 +151,30 @@ impl Client {
         deadline: Instant,
     ) -> Result<Vec<Answer>, Status> {
         let Some(recipient) = letters.first().map(|first| Arc::clone(&first.recipient)) else { return Ok(Vec::new()) };
+        let unvouched = letters.iter().flat_map(|letter| letter.unvouched.iter().copied());
+        let vouchers = self.vouch(&Vec::from_iter(unvouched.chain(recipient.own_signature())));
+        let vouchers = vouchers.map_err(|refusal| to_status(&refusal))?.to_field().into();
         let (requests, sessions): (Vec<_>, Vec<_>) =
             letters.into_iter().map(|letter| (letter.enclosed, (letter.digest, letter.session))).unzip();
         let envelope = encode(&Envelope { offer: Arc::clone(recipient.offer()), requests }).into();
         let budget = deadline.saturating_duration_since(Instant::now());
-        let reply = timeout(budget, pipeline.sign(v1::SignCall { envelope, ..v1::SignCall::default() }, budget)).await;
+        let reply =
+            timeout(budget, pipeline.sign(v1::SignCall { envelope, vouchers, ..v1::SignCall::default() }, budget))
+                .await;
         let late =
             || Refusal::new(ErrorCode::DeadlineExceeded, format!("no answer within {:.1} s", budget.as_secs_f64()));
         let reply = reply.map_err(|_| to_status(&late()))??;
-        let answer = read("answer to an envelope", &reply.envelope);
-        answer.and_then(|answer| self.unpack(&recipient, &sessions, answer)).map_err(|refusal| to_status(&refusal))
+        self.unpack(&recipient, &sessions, reply).map_err(|refusal| to_status(&refusal))
     }
 
     fn unpack(
         &self,
         recipient: &Recipient,
         sessions: &[(Digest, Arc<Session>)],
-        EnvelopeAnswer { outcomes, replies }: EnvelopeAnswer,
+        reply: v1::SignReply,
     ) -> Result<Vec<Answer>, Refusal> {
+        let EnvelopeAnswer { outcomes, replies } = read("answer to an envelope", &reply.envelope)?;
+        let beside = Beside { vouchers: read_vouchers(&reply.vouchers)?, activations: reply.activations };
         if outcomes.len() != sessions.len() {
             return Err(bad("gives an answer that does not fit the envelope"));
         }
@@ -188,7 +194,7 @@ impl Client {
         let answers = outcomes.into_iter().zip(sessions).map(|(outcome, (request, _))| match outcome {
             Outcome::Served { version, certificate, replies } => {
                 let partials = replies.into_iter().take(ROSTER_NODES).filter_map(|index| take(request, index));
-                Ok(Some(Delivered { version, certificate, partials: partials.collect() }))
+                Ok(Some(Delivered { version, certificate, partials: partials.collect(), beside: beside.clone() }))
             }
             Outcome::Refused(refusal) => Err(to_status(&refusal)),
             Outcome::Deferred => Ok(None),

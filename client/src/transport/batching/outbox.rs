@@ -7,6 +7,7 @@ use std::time::Duration;
 use symbolon_protocol::evaluate::Session;
 use symbolon_protocol::id::{Digest, KeyVersion, NodeId};
 use symbolon_protocol::internal::envelope::{ENVELOPE_ITEMS, Enclosed, Proved, Recipient};
+use symbolon_protocol::internal::strict::{OwnSignature, Vouchers};
 use symbolon_protocol::wire::Bytes;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -41,6 +42,8 @@ pub(super) struct Period {
 #[derive(Clone)]
 pub(crate) struct Letter {
     pub(crate) enclosed: Enclosed,
+    /// In a strict cluster, the request's signatures, for which its envelope vouches.
+    pub(crate) unvouched: Vec<OwnSignature>,
     pub(crate) digest: Digest,
     pub(crate) session: Arc<Session>,
     pub(crate) recipient: Arc<Recipient>,
@@ -51,6 +54,16 @@ pub(crate) struct Delivered {
     pub(crate) version: KeyVersion,
     pub(crate) certificate: Bytes,
     pub(crate) partials: Result<Vec<Proved>, Invalid>,
+    pub(crate) beside: Beside,
+}
+
+/// What a strict cluster sends beside the answer to an envelope.
+#[derive(Clone)]
+pub(crate) struct Beside {
+    /// The vouchers for the holders' agreements.
+    pub(crate) vouchers: Vouchers,
+    /// The encoded proof for the certificates.
+    pub(crate) activations: prost::bytes::Bytes,
 }
 
 /// An invalid contribution that was attributed to a holder.

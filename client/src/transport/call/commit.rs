@@ -16,7 +16,7 @@ use crate::transport::barrier::{Enforcement, Shown, unproved};
 use crate::transport::call::request::{Prepared, Proposed};
 use crate::transport::client::Client;
 use crate::transport::link::rpc::Order;
-use crate::trust::{PROVES_CHANGES, VerifiedKey, bad, check_reply, read};
+use crate::trust::{PROVES_CHANGES, VerifiedKey, bad, check_reply, read, read_vouchers};
 
 /// The pause before a request is sent again because its withdrawal is not enforced yet.
 const ENFORCE_AGAIN: Duration = Duration::from_secs(2);
@@ -167,10 +167,11 @@ impl Client {
     ) -> Result<Committed, Refusal> {
         let change = prepared.change.as_ref().ok_or_else(|| bad("answers a read as if it were a change"))?;
         let outcome = check_outcome(read("outcome", &reply.outcome)?, key, prepared.proposal)?;
+        let vouchers = read_vouchers(&reply.vouchers)?;
         // Links that do not continue the known chain are no sign of misbehaviour. The client then fetches the missing
         // ones, as it does for a reply without links.
         if !reply.links.is_empty()
-            && self.trust().follow(read("list of links", &reply.links)?).is_ok_and(|taken| taken > 0)
+            && self.trust().follow_vouched(read("list of links", &reply.links)?, &vouchers).is_ok_and(|taken| taken > 0)
         {
             self.update_links();
         }
@@ -179,7 +180,7 @@ impl Client {
             _ => None,
         };
         let Shown { is_proved, enforcement, restriction } =
-            change.check(self.trust(), (reply.index, &reply.barrier), &outcome, key.as_ref())?;
+            change.check(self.trust(), (reply.index, &reply.barrier, &vouchers), &outcome, key.as_ref())?;
         match proof {
             _ if is_proved => {}
             Proof::Required if reply.barrier.is_empty() => return Err(bad("reports a change without its proof")),

@@ -17,7 +17,7 @@ use crate::base::error::Error;
 use crate::transport::client::Client;
 use crate::transport::link::Link;
 use crate::transport::link::rpc::ListMembers;
-use crate::trust::read;
+use crate::trust::{read, read_vouchers};
 
 /// Timeout for an endpoint that may no longer be a member.
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -27,7 +27,7 @@ impl Client {
     /// Verifies and follows the membership changes in a reply. Also returns how many were new.
     pub(crate) fn take_members(&self, reply: &v1::ListMembersReply) -> Result<(MembersView, usize), Refusal> {
         let view: MembersView = read("list of members", &reply.view)?;
-        let taken = self.trust().follow(view.links.clone())?;
+        let taken = self.trust().follow_vouched(view.links.clone(), &read_vouchers(&reply.vouchers)?)?;
         if taken > 0 {
             self.update_links();
         }
@@ -91,7 +91,7 @@ impl Client {
     }
 
     async fn follow_at_unknown_node(&self, link: &Link) {
-        let Ok(probe) = Link::to_anybody(link.address().to_owned()) else { return };
+        let Ok(probe) = Link::to_anybody(link.address().to_owned(), Some(self.trust())) else { return };
         let started = Instant::now();
         let _ = self.follow_at(&probe, PROBE_TIMEOUT).await;
         // Otherwise every unanswered round would wait for an endpoint that is down a second time.

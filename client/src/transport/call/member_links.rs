@@ -50,7 +50,7 @@ impl Client {
     /// A link to one member: the endpoint at which it answers, or else its address in the membership.
     pub(crate) async fn link_to(&self, node: &Name) -> Result<Link, Error> {
         let (id, member) = self.find_member(node).await?;
-        self.find_endpoint(id, &member).await.map_or_else(|| Link::to_member(&member), Ok)
+        self.find_endpoint(id, &member).await.map_or_else(|| Link::to_member(&member, self.trust()), Ok)
     }
 
     /// A link to each member. Waits for every endpoint, also one that hung before, because a member may be behind it.
@@ -59,7 +59,7 @@ impl Client {
         let cluster = self.trust().cluster();
         join_all(links.iter().map(|link| link.identify(&cluster, self.deadline()))).await;
         let link_to = |(id, member): (&NodeId, &Member)| {
-            self.known_endpoint(*id, member).map_or_else(|| Link::to_member(member), Ok)
+            self.known_endpoint(*id, member).map_or_else(|| Link::to_member(member, self.trust()), Ok)
         };
         self.members().members.iter().map(link_to).collect()
     }

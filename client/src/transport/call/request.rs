@@ -5,6 +5,7 @@ use rand_core::{OsRng, RngCore as _};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, RequestId};
 use symbolon_protocol::internal::config::ConfigCommand;
+use symbolon_protocol::internal::strict::OwnSignature;
 use symbolon_protocol::request::{
     Action, AsCommand as _, BackupCommand, Command, MessageDigest, Path, Purpose, RequestBody, SignedRequest,
     VersionSelector,
@@ -40,6 +41,8 @@ pub(crate) enum Proposed {
 #[derive(Clone)]
 pub(crate) struct Prepared {
     pub(crate) call: v1::Call,
+    /// For a use of a key in a strict cluster, the signatures whose vouchers the call still lacks.
+    pub(crate) unvouched: Vec<OwnSignature>,
     pub(crate) id: RequestId,
     /// The name of the request's command.
     pub(crate) name: &'static str,
@@ -154,9 +157,11 @@ impl Client {
         let (body, signed) = self.sign_request(payload_type, action.into(), (key, version), messages)?;
         let id = body.request_id;
         let name = body.action.name();
+        let unvouched = self.unvouched(&signed)?;
         if body.action.path() == Path::Direct {
             return Ok(Prepared {
                 call: to_call(signed),
+                unvouched,
                 id,
                 name,
                 new_key: None,
@@ -169,8 +174,9 @@ impl Client {
         // sizes.
         let verified = signed.verify_command(&body.cluster)?;
         let new_key = matches!(body.action.as_action(), Some(Action::CreateKey { .. })).then(|| verified.key_id());
-        let change =
-            (body.action.path() == Path::Ordered).then(|| SignedChange::new(&body.action, &signed, self.trust()));
+        let vouchers = self.vouch(&unvouched)?;
+        let change = (body.action.path() == Path::Ordered)
+            .then(|| SignedChange::new(&body.action, &signed, self.trust()).with_vouchers(vouchers.clone()));
         let proposal = body.action.proposal().map_or_else(|| Proposed::Itself(verified.digest()), Proposed::Other);
         let is_auxiliary = matches!(
             body.action,
@@ -178,7 +184,8 @@ impl Client {
                 | Command::Config(ConfigCommand::Upload(_))
                 | Command::Approval(_)
         );
-        Ok(Prepared { call: to_call(signed), id, name, new_key, proposal: Some(proposal), change, is_auxiliary })
+        let call = v1::Call { vouchers: vouchers.to_field().into(), ..to_call(signed) };
+        Ok(Prepared { call, unvouched: Vec::new(), id, name, new_key, proposal: Some(proposal), change, is_auxiliary })
     }
 }
 

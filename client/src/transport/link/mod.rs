@@ -16,6 +16,7 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::genesis::{Member, valid_address};
 use symbolon_protocol::id::{ClusterId, NodeId};
 use symbolon_protocol::identity::PublicKey;
+use symbolon_rpc::strict::Vouching;
 use symbolon_rpc::v1::HelloRequest;
 use symbolon_rpc::{PROTOCOL_VERSION_NEWEST, PROTOCOL_VERSION_OLDEST, connect, convert, negotiate, tls};
 
@@ -94,18 +95,19 @@ impl Link {
             let newest = Arc::clone(lock(&followed).newest());
             newest.members.values().any(|member| member.key == *key)
         };
-        Self::to(address, is_member)
+        Self::to(address, Some(trust), is_member)
     }
 
-    /// A link that accepts any identity. Use it only for data that is verified independently of its sender.
-    pub(crate) fn to_anybody(address: String) -> Result<Self, Error> {
-        Self::to(address, |_| true)
+    /// A link that accepts any identity. Use it only for data that is verified independently of its sender. Without
+    /// `trust`, a strict cluster shows only its genesis file there.
+    pub(crate) fn to_anybody(address: String, trust: Option<&Trust>) -> Result<Self, Error> {
+        Self::to(address, trust, |_| true)
     }
 
     /// A link to a member's own address, which connects to no other identity.
-    pub(crate) fn to_member(member: &Member) -> Result<Self, Error> {
+    pub(crate) fn to_member(member: &Member, trust: &Trust) -> Result<Self, Error> {
         let expected = member.key;
-        Ok(Self::to(member.client_address.clone(), move |key| *key == expected)?.pinned_to(member))
+        Ok(Self::to(member.client_address.clone(), Some(trust), move |key| *key == expected)?.pinned_to(member))
     }
 
     /// A link on the same connection that accepts replies from one member only.
@@ -113,7 +115,11 @@ impl Link {
         Self { connection: Arc::clone(&self.connection), pinned: Some(member.key) }
     }
 
-    fn to(address: String, may_answer: impl Fn(&PublicKey) -> bool + Send + Sync + 'static) -> Result<Self, Error> {
+    fn to(
+        address: String,
+        trust: Option<&Trust>,
+        may_answer: impl Fn(&PublicKey) -> bool + Send + Sync + 'static,
+    ) -> Result<Self, Error> {
         if !valid_address(&address) {
             let message = format!("`{address}` is not an endpoint: host:port is expected");
             return Err(Error::new(ErrorCode::InvalidArgument, message));
@@ -129,8 +135,10 @@ impl Link {
         };
         let config =
             tls::client_config(Arc::new(verify)).map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?;
-        let channel =
-            connect::observed_channel(address.clone(), config, CONNECT_TIMEOUT, move |key| lock(&seen).record(key));
+        let vouching = trust.and_then(|trust| Vouching::of_client(trust.genesis()));
+        let channel = connect::vouched_channel(address.clone(), config, vouching, CONNECT_TIMEOUT, move |key| {
+            lock(&seen).record(key)
+        });
         let stub = Stub::new(channel).max_decoding_message_size(REPLY_BYTES);
         let connection = Connection {
             address,

@@ -10,6 +10,7 @@ use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::fresh::{Placed, Report};
 use symbolon_protocol::generate::FaultKind;
 use symbolon_protocol::id::{KeyId, KeyVersion, NodeId};
+use symbolon_protocol::internal::strict::Vouchers;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{
@@ -162,16 +163,16 @@ impl<P: Platform> Committer<P> {
         self.reconfiguration.await_proof(&outcome).await?;
         let entry = self.placed(request, &outcome)?;
         let index = entry.map(|entry| entry.index).or(self.replica.applied_index()).unwrap_or(0);
-        let committed = CommitReply { index, outcome, key, barrier: None };
-        let report = match entry {
+        let committed = CommitReply { index, outcome, key, barrier: None, vouchers: Vouchers::default() };
+        let (report, vouchers) = match entry {
             Some(entry) => self.barriers.confirm(action, entry, &committed).await.or_stop(&self.cx)?,
-            None => Report::unenforced(index),
+            None => (Report::unenforced(index), Vouchers::default()),
         };
         if committed.outcome.needs_barrier(action) {
             let enforced = report.enforced.name();
             tracing::info!(request = %body.request_id, index = report.index, enforced, "permission withdrawn");
         }
-        Ok(CommitReply { barrier: Some(report), ..committed })
+        Ok(CommitReply { barrier: Some(report), vouchers, ..committed })
     }
 
     /// Keeps the message of a refusal that was just applied, for its client.

@@ -6,6 +6,8 @@ use symbolon_protocol::dealing::Message;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::generate::message;
 use symbolon_protocol::id::NodeId;
+use symbolon_protocol::internal::envelope::HolderAnswer;
+use symbolon_protocol::internal::strict::{Vouchers, signatures_of_call, wrap};
 use symbolon_protocol::limits;
 use symbolon_protocol::peer::{CapacityAnswer, EvaluateAnswer, PeerCall, RaftAnswer, WorkAnswer, WorkCall};
 use symbolon_protocol::redistribute::vote;
@@ -116,7 +118,8 @@ impl<P: Platform> PeerRouter<P> {
         };
         match lane {
             Lane::Raft => {
-                encode(&self.answer_raft(from, &call).await.inspect_err(penalise).unwrap_or_else(RaftAnswer::Refused))
+                let answer = self.answer_raft(from, &call).await.inspect_err(penalise);
+                answer.unwrap_or_else(|refusal| encode(&RaftAnswer::Refused(refusal)))
             }
             Lane::Work => {
                 let answer = self.answer_call(from, &call).await.inspect_err(penalise);
@@ -127,7 +130,8 @@ impl<P: Platform> PeerRouter<P> {
         }
     }
 
-    async fn answer_raft(&self, from: NodeId, call: &[u8]) -> Result<RaftAnswer, Refusal> {
+    /// The encoded answer to a call on the Raft stream.
+    async fn answer_raft(&self, from: NodeId, call: &[u8]) -> Result<Vec<u8>, Refusal> {
         if !self.members.is_admitted() {
             return Err(Refusal::new(
                 ErrorCode::Quarantined,
@@ -136,7 +140,12 @@ impl<P: Platform> PeerRouter<P> {
         }
         self.peers.check_not_rolled_back(from)?;
         lock(&self.limiter).charge((from, Lane::Raft), self.cx.boot_ms(), limits::PEER_CALLS)?;
-        self.inbound.handle(from, call).await
+        let answer = self.inbound.handle(from, call).await?;
+        let vouchers = match &answer {
+            RaftAnswer::Granted(_, grant) => self.cx.vouchers.vouch(grant)?,
+            RaftAnswer::Raft(_) | RaftAnswer::Taken | RaftAnswer::Refused(_) => Vouchers::default(),
+        };
+        Ok(wrap(encode(&answer), &vouchers))
     }
 
     /// The encoded answer to a call on the work stream.
@@ -147,8 +156,14 @@ impl<P: Platform> PeerRouter<P> {
             self.replica.check_not_far_behind()?;
         }
         let charge = |per_second| lock(&self.limiter).charge((from, Lane::Work), self.cx.boot_ms(), per_second);
-        match decode::<PeerCall>(call)? {
-            PeerCall::Work(work) => Ok(encode(&self.answer_work(from, work, call.len()).await?)),
+        let (bytes, offered) = self.cx.vouchers.unwrap(call)?;
+        let call = decode::<PeerCall>(bytes)?;
+        let _vouchers = self.accept_vouchers(from, &call, &offered)?;
+        match call {
+            PeerCall::Work(work) => {
+                let answer = self.answer_work(from, work, bytes.len(), &offered).await?;
+                Ok(wrap(encode(&answer), &self.vouchers_for(&answer)?))
+            }
             PeerCall::Evaluate(call) => {
                 charge(limits::PEER_CALLS)?;
                 Ok(encode(&EvaluateAnswer::Contribution(Box::pin(self.evaluations.answer(from, call)).await?)))
@@ -156,7 +171,11 @@ impl<P: Platform> PeerRouter<P> {
             PeerCall::Envelope(call) => {
                 let requests = u32::try_from(call.calls.len()).unwrap_or(u32::MAX).max(1);
                 charge(limits::PEER_CALLS / requests)?;
-                Ok(encode(&self.evaluations.answer_envelope(from, call).await?))
+                let answer = self.evaluations.answer_envelope(from, call).await?;
+                Ok(match &answer {
+                    HolderAnswer::Decided { reply: Some(reply), .. } => wrap(encode(&answer), &reply.vouchers),
+                    HolderAnswer::Decided { reply: None, .. } | HolderAnswer::Refused(_) => encode(&answer),
+                })
             }
             PeerCall::Multiparty(call) => {
                 charge(limits::PEER_CALLS)?;
@@ -191,12 +210,50 @@ impl<P: Platform> PeerRouter<P> {
         }
     }
 
-    async fn answer_work(&self, from: NodeId, call: WorkCall, size: usize) -> Result<WorkAnswer, Refusal> {
+    /// In a strict cluster, refuses a call unless the signatures that this node would act on have vouchers.
+    fn accept_vouchers(&self, from: NodeId, call: &PeerCall, offered: &Vouchers) -> Result<Vouchers, Refusal> {
+        if !self.cx.vouchers.is_strict() {
+            return Ok(Vouchers::default());
+        }
+        self.cx.vouchers.accept(&signatures_of_call(&self.cx.tables, from, call).or_stop(&self.cx)??, offered)
+    }
+
+    /// In a strict cluster, the vouchers for the signatures that the caller will act on or pass on.
+    fn vouchers_for(&self, answer: &WorkAnswer) -> Result<Vouchers, Refusal> {
+        match answer {
+            WorkAnswer::NewStore(own) => self.cx.vouchers.vouch(&own.signature),
+            WorkAnswer::Position(own) => self.cx.vouchers.vouch(&own.signature),
+            WorkAnswer::Checkpoint(Some(_)) => self.snapshots.own_vouchers(),
+            WorkAnswer::Start(_) => self.bootstrap.stored_vouchers(),
+            WorkAnswer::Chain(links) => self.cx.link_vouchers(links).or_stop(&self.cx),
+            WorkAnswer::Taken
+            | WorkAnswer::Refused(_)
+            | WorkAnswer::Status(_)
+            | WorkAnswer::Proposed { .. }
+            | WorkAnswer::ReadIndex(_)
+            | WorkAnswer::Commitments(_)
+            | WorkAnswer::Shares(_)
+            | WorkAnswer::Lot(_)
+            | WorkAnswer::Checkpoint(None)
+            | WorkAnswer::Cosigned(_)
+            | WorkAnswer::Records(_) => Ok(Vouchers::default()),
+        }
+    }
+
+    async fn answer_work(
+        &self,
+        from: NodeId,
+        call: WorkCall,
+        size: usize,
+        offered: &Vouchers,
+    ) -> Result<WorkAnswer, Refusal> {
         lock(&self.limiter).charge_call(from, self.cx.boot_ms(), &call)?;
         match call {
             WorkCall::Status => self.peers.check_may_poll(from).map(|()| WorkAnswer::Status(self.replica.status())),
             WorkCall::NewStore => Ok(WorkAnswer::NewStore(self.bootstrap.new_store()?)),
-            WorkCall::Start(start) => self.bootstrap.accept_certificate(&start).await.map(|_| WorkAnswer::Taken),
+            WorkCall::Start(start) => {
+                self.bootstrap.accept_certificate(&start, offered).await.map(|_| WorkAnswer::Taken)
+            }
             WorkCall::StartCertificate => match self.members.start_certificate().or_stop(&self.cx)? {
                 Some(certificate) => Ok(WorkAnswer::Start(certificate)),
                 None => Err(Refusal::new(ErrorCode::NotFound, "this node has no start certificate")),
@@ -228,14 +285,16 @@ impl<P: Platform> PeerRouter<P> {
                 Ok(WorkAnswer::Lot(self.signer.nonce_batch(from, (key, version, epoch), pairs).await?))
             }
             WorkCall::Checkpoint { head, signature } => {
-                Ok(WorkAnswer::Checkpoint(self.snapshots.accept_signature(from, &head, signature)?))
+                Ok(WorkAnswer::Checkpoint(self.snapshots.accept_signature(from, &head, signature, offered)?))
             }
             WorkCall::Chain { after } => Ok(WorkAnswer::Chain(self.members.links_after(after)?)),
             // A node that has left or lost its store must not count towards a lease.
             WorkCall::Position(_) if !self.members.is_admitted() => {
                 Err(Refusal::new(ErrorCode::Quarantined, "this node takes no part in the cluster"))
             }
-            WorkCall::Position(question) => Ok(WorkAnswer::Position(self.lease.answer_position(from, question).await?)),
+            WorkCall::Position(question) => {
+                Ok(WorkAnswer::Position(self.lease.answer_position(from, question, offered).await?))
+            }
             WorkCall::Withdrawn(request) => self.lease.withdraw_early(&request).map(|_| WorkAnswer::Taken),
             WorkCall::Cosign(note) => Ok(WorkAnswer::Cosigned(self.notary.cosign(&note).await?.to_string())),
             WorkCall::Records(begin, end) => Ok(WorkAnswer::Records(self.maintenance.records_for(begin, end)?)),

@@ -321,7 +321,7 @@ impl<P: Platform> Reads<P> {
             return Ok(GenerationStatus::Staged(size));
         }
         let barrier = self.barriers.confirm_activation(key, version).await?;
-        Ok(barrier.map_or(GenerationStatus::Other, GenerationStatus::Activated))
+        Ok(barrier.map_or(GenerationStatus::Other, |(report, vouchers)| GenerationStatus::Activated(report, vouchers)))
     }
 
     async fn attest(&self, key: &KeyId, version: KeyVersion, challenge: &str) -> Result<Vec<u8>, Refusal> {

@@ -12,8 +12,10 @@ use symbolon_protocol::backup::snapshot::Origin;
 use symbolon_protocol::fresh::{
     Barrier, Enforced, Holders, Placed, Progress, Report, SignedPosition, holders_of_change, holders_of_rotation,
 };
+use symbolon_protocol::history::Leaf;
 use symbolon_protocol::id::{KeyId, KeyVersion, NodeId};
 use symbolon_protocol::internal::backup::Backlog;
+use symbolon_protocol::internal::strict::{ActivationProof, Vouchers, link_vouchers};
 use symbolon_protocol::internal::{Confirmation, enabled_settings};
 use symbolon_protocol::limits;
 use symbolon_protocol::outcome::Outcome;
@@ -29,7 +31,7 @@ use symbolon_protocol::table::{StoreFault, read};
 use super::lease::{EarlyWithdrawal, LeaseKeeper, PositionTrust};
 use super::members::Members;
 use super::peers::Peers;
-use super::positions::{Positions, has_majority};
+use super::positions::{Positions, VouchedPosition, has_majority, split_vouchers};
 use super::replica::Replica;
 use crate::core::context::NodeContext;
 use crate::core::lock;
@@ -37,6 +39,8 @@ use crate::core::types::Platform;
 use crate::store::Store;
 
 const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// How long a reply with certificates waits for the voters' positions.
+const ACTIVATION_PROOF_TIMEOUT: Duration = Duration::from_millis(1_500);
 const REACHABILITY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The withdrawal that a barrier enforces, and the holders that it waits for.
@@ -68,6 +72,28 @@ pub struct CommitReply {
     pub key: Option<KeyView>,
     /// The proof that voters have applied the request and, for a withdrawal, how far it is enforced.
     pub barrier: Option<Report>,
+    /// In a strict cluster, the vouchers of that report.
+    pub vouchers: Vouchers,
+}
+
+/// A report, with its vouchers in a strict cluster.
+type VouchedReport = (Report, Vouchers);
+
+/// A barrier, with the vouchers of its positions.
+struct OpenBarrier {
+    barrier: Barrier,
+    vouchers: BTreeMap<NodeId, Vouchers>,
+}
+
+impl OpenBarrier {
+    fn new(barrier: Barrier) -> Mutex<Self> {
+        Mutex::new(Self { barrier, vouchers: BTreeMap::new() })
+    }
+
+    fn take(&mut self, now_ms: u64, VouchedPosition { signed, vouchers }: VouchedPosition) {
+        self.barrier.take(now_ms, signed);
+        self.vouchers.insert(signed.position.node, vouchers);
+    }
 }
 
 /// The recent barriers. A repeated request resumes its barrier.
@@ -78,7 +104,7 @@ pub(crate) struct Barriers<P: Platform> {
     lease: Arc<LeaseKeeper<P>>,
     positions: Arc<Positions<P>>,
     /// The barriers by log index. The oldest is evicted first.
-    open: Mutex<BTreeMap<u64, Arc<Mutex<Barrier>>>>,
+    open: Mutex<BTreeMap<u64, Arc<Mutex<OpenBarrier>>>>,
     /// Held by the one thread that scans all keys, even after its caller has gone.
     scan: Arc<tokio::sync::Mutex<()>>,
 }
@@ -119,7 +145,7 @@ impl<P: Platform> Barriers<P> {
         command: &Command,
         entry: Placed,
         committed: &CommitReply,
-    ) -> Result<Report, StoreFault> {
+    ) -> Result<VouchedReport, StoreFault> {
         let proposed = self.proposed(command)?;
         let scope = match Confirmation::of(command, proposed.as_ref(), &committed.outcome) {
             Confirmation::Majority => return self.prove(entry).await,
@@ -134,7 +160,7 @@ impl<P: Platform> Barriers<P> {
         };
         match scope {
             Some(scope) => self.enforce(&scope).await,
-            None => Ok(Report::unenforced(entry.index)),
+            None => Ok((Report::unenforced(entry.index), Vouchers::default())),
         }
     }
 
@@ -144,7 +170,7 @@ impl<P: Platform> Barriers<P> {
         self: &Arc<Self>,
         key: &KeyId,
         version: KeyVersion,
-    ) -> Result<Option<Report>, StoreFault> {
+    ) -> Result<Option<VouchedReport>, StoreFault> {
         let Some(record) = read::<KeyRecord>(&self.cx.tables(), &replicated::key_record(key))? else { return Ok(None) };
         if version == KeyVersion::FIRST || record.current < Some(version) {
             return Ok(None);
@@ -155,10 +181,27 @@ impl<P: Platform> Barriers<P> {
     }
 
     /// Proves that a majority has applied an entry, without waiting for leases to end as a barrier does.
-    async fn prove(&self, entry: Placed) -> Result<Report, StoreFault> {
-        let positions = self.positions.of_majority(entry.index, &self.provers(entry.index)?).await.unwrap_or_default();
+    async fn prove(&self, entry: Placed) -> Result<VouchedReport, StoreFault> {
+        let majority = self.positions.of_majority(entry.index, &self.provers(entry.index)?).await.unwrap_or_default();
+        let (positions, vouchers) = split_vouchers(&majority);
         let place = entry.place(&self.cx.tables(), positions.iter().map(|signed| signed.position.applied))?;
-        Ok(Report { positions, place, ..Report::unenforced(entry.index) })
+        Ok((Report { positions, place, ..Report::unenforced(entry.index) }, vouchers))
+    }
+
+    /// Proves that a majority of the current voters has applied these activations; `None` if too few answer.
+    pub(crate) async fn prove_activations(&self, leaves: &[Leaf]) -> Result<Option<ActivationProof>, StoreFault> {
+        let membership = self.members.current();
+        // Positions from after the last change of the membership tell a client that has missed it.
+        let last_link = links::links_after(&self.cx.tables, membership.version.saturating_sub(1), 1)?.pop();
+        let index = leaves.iter().map(|leaf| leaf.index).chain(last_link.map(|link| link.place.head.index)).max();
+        let voters = [self.members.voters().into_iter().collect()];
+        let timeout = self.cx.round_trips.extend(ACTIVATION_PROOF_TIMEOUT, 2);
+        let Ok(Some(majority)) = P::timeout(timeout, self.positions.of_majority(index.unwrap_or(0), &voters)).await
+        else {
+            return Ok(None);
+        };
+        let (positions, vouchers) = split_vouchers(&majority);
+        ActivationProof::new(&self.cx.tables, leaves, positions, vouchers).map(Some)
     }
 
     /// The voters right before an entry, and the current voters. A majority of either set proves the entry.
@@ -168,7 +211,7 @@ impl<P: Platform> Barriers<P> {
     }
 
     /// Waits until a withdrawal is enforced as far as possible.
-    async fn enforce(self: &Arc<Self>, scope: &Scope) -> Result<Report, StoreFault> {
+    async fn enforce(self: &Arc<Self>, scope: &Scope) -> Result<VouchedReport, StoreFault> {
         let barrier = self.barrier(scope)?;
         let mut enforced = self.collect(&barrier).await?;
         if scope.activates {
@@ -177,26 +220,30 @@ impl<P: Platform> Barriers<P> {
         // Signing the link of a membership change passes the barrier, but proves no other entry.
         let index = scope.entry.index;
         let provers = self.provers(index)?;
-        let confirmed = signers(&lock(&barrier).positions());
+        let confirmed = signers(&lock(&barrier).barrier.positions());
         if enforced > Enforced::No && !has_majority(&provers, |node| confirmed.contains(node)) {
             for signed in self.positions.of_majority(index, &provers).await.unwrap_or_default() {
                 lock(&barrier).take(self.cx.boot_ms(), signed);
             }
         }
-        let barrier = lock(&barrier);
+        let OpenBarrier { barrier, vouchers } = &*lock(&barrier);
         let positions = barrier.positions();
         let tables = self.cx.tables();
+        let endorsements = links::endorsements_beside(&tables, index, &signers(&positions))?;
+        let mut vouchers: Vouchers = vouchers.values().flat_map(Vouchers::iter).collect();
+        vouchers.merge(&link_vouchers(&tables, endorsements.iter().map(|endorsement| endorsement.version))?);
         let place_of = |entry: &Placed| entry.place(&tables, positions.iter().map(|signed| signed.position.applied));
-        Ok(Report {
+        let report = Report {
             index,
             enforced,
             holders: barrier.holders(),
             staleness_ms: barrier.staleness_ms(),
             place: place_of(&scope.entry)?,
             began: scope.began.as_ref().map(place_of).transpose()?.flatten(),
-            endorsements: links::endorsements_beside(&tables, index, &signers(&positions))?,
+            endorsements,
             positions,
-        })
+        };
+        Ok((report, vouchers))
     }
 
     /// The command of the proposal that a command votes on.
@@ -264,7 +311,7 @@ impl<P: Platform> Barriers<P> {
         }
         let index = Origin::of(&self.cx.store.view())?.index;
         let electorates = links::electorates(&self.cx.tables(), index)?;
-        self.collect(&Mutex::new(Barrier::new(index, electorates, rotation.holders.clone()))).await
+        self.collect(&OpenBarrier::new(Barrier::new(index, electorates, rotation.holders.clone()))).await
     }
 
     /// The highest index that a node is known to have applied, or 0.
@@ -273,11 +320,11 @@ impl<P: Platform> Barriers<P> {
     }
 
     /// Creates or resumes the barrier of an entry.
-    fn barrier(&self, scope: &Scope) -> Result<Arc<Mutex<Barrier>>, StoreFault> {
+    fn barrier(&self, scope: &Scope) -> Result<Arc<Mutex<OpenBarrier>>, StoreFault> {
         let index = scope.entry.index;
         let electorates = links::electorates(&self.cx.tables(), index)?;
         let mut open = lock(&self.open);
-        let new = || Arc::new(Mutex::new(Barrier::new(index, electorates, scope.holders.clone())));
+        let new = || Arc::new(OpenBarrier::new(Barrier::new(index, electorates, scope.holders.clone())));
         let barrier = Arc::clone(open.entry(index).or_insert_with(new));
         if open.len() > limits::BARRIERS_KEPT {
             open.pop_first();
@@ -286,21 +333,22 @@ impl<P: Platform> Barriers<P> {
     }
 
     /// Collects positions until the barrier is passed or has failed.
-    async fn collect(self: &Arc<Self>, barrier: &Mutex<Barrier>) -> Result<Enforced, StoreFault> {
+    async fn collect(self: &Arc<Self>, barrier: &Mutex<OpenBarrier>) -> Result<Enforced, StoreFault> {
         // The barrier's timeouts begin when the replies can be back: the entry must reach a node before it answers.
         let in_flight_ms = u64::try_from(self.cx.round_trips.longest().as_millis() * 2).unwrap_or(0);
         let started = self.cx.boot_ms().saturating_add(in_flight_ms);
         let (index, missing) = {
-            let barrier = lock(barrier);
+            let barrier = &lock(barrier).barrier;
             (barrier.index(), barrier.missing())
         };
-        let ask = |node| -> BoxFuture<'static, SignedPosition> { Box::pin(Arc::clone(self).confirmation(node, index)) };
+        let ask =
+            |node| -> BoxFuture<'static, VouchedPosition> { Box::pin(Arc::clone(self).confirmation(node, index)) };
         let mut answers: FuturesUnordered<_> = missing.into_iter().map(ask).collect();
         loop {
             let now = self.cx.boot_ms();
             let electorates = links::electorates(&self.cx.tables(), index)?;
             let progress = {
-                let mut barrier = lock(barrier);
+                let barrier = &mut lock(barrier).barrier;
                 barrier.leave_out(now, &self.lease.equivocators());
                 barrier.set_electorates(now, electorates);
                 barrier.progress(started, now, |node| self.peers.is_reachable(node))
@@ -320,7 +368,7 @@ impl<P: Platform> Barriers<P> {
     }
 
     /// Polls a node until it confirms a position at or above an index. Cancelled by dropping.
-    async fn confirmation(self: Arc<Self>, node: NodeId, index: u64) -> SignedPosition {
+    async fn confirmation(self: Arc<Self>, node: NodeId, index: u64) -> VouchedPosition {
         loop {
             if let Some(signed) = self.try_confirmation(node, index).await {
                 return signed;
@@ -329,11 +377,11 @@ impl<P: Platform> Barriers<P> {
         }
     }
 
-    async fn try_confirmation(&self, node: NodeId, index: u64) -> Option<SignedPosition> {
-        let signed = self.positions.ask(node, index).await?;
-        (self.lease.record_position(&signed).await? == PositionTrust::Trusted
-            && self.positions.is_on_own_history(&signed).await)
-            .then_some(signed)
+    async fn try_confirmation(&self, node: NodeId, index: u64) -> Option<VouchedPosition> {
+        let answer = self.positions.ask(node, index).await?;
+        (self.lease.record_position(&answer).await? == PositionTrust::Trusted
+            && self.positions.is_on_own_history(&answer.signed).await)
+            .then_some(answer)
     }
 }
 

@@ -13,6 +13,7 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::genesis::{NewStore, StartCertificate};
 use symbolon_protocol::identity::Domain;
 use symbolon_protocol::internal::CollectMap as _;
+use symbolon_protocol::internal::strict::{Signed, Vouchers};
 use symbolon_protocol::peer::{WorkAnswer, WorkCall};
 use symbolon_protocol::schema::private as schema;
 use symbolon_protocol::state::{SupportRecord, records, support_of};
@@ -55,14 +56,20 @@ impl<P: Platform> Bootstrap<P> {
             let silent = || Refusal::new(ErrorCode::NoQuorum, format!("node {voter} has not reported its version"));
             version = version.min(self.peers.last_report(voter).ok_or_else(silent)?.status.state_version);
         }
+        let version = version.max(self.cx.vouchers.strictness().first_state_version());
         let payload = NewStore::payload_for(self.cx.me, store, version);
         let signature = self.cx.identity.sign(Domain::Start, &self.cx.cluster, &payload);
         Ok(NewStore { node: self.cx.me, store, signature })
     }
 
     /// Verifies a start certificate, stores it durably and admits this store. The first accepted certificate is final.
-    pub(crate) async fn accept_certificate(&self, certificate: &StartCertificate) -> Result<(), Refusal> {
+    pub(crate) async fn accept_certificate(
+        &self,
+        certificate: &StartCertificate,
+        offered: &Vouchers,
+    ) -> Result<(), Refusal> {
         certificate.check(&self.cx.genesis)?;
+        let vouchers = self.accept_vouchers(certificate, offered)?;
         if let Some(known) = self.members.start_certificate().or_stop(&self.cx)? {
             let conflict = Refusal::new(ErrorCode::WrongState, "this store started under another certificate");
             return if known == *certificate { Ok(()) } else { Err(conflict) };
@@ -76,10 +83,26 @@ impl<P: Platform> Bootstrap<P> {
             );
             return Err(Refusal::new(ErrorCode::Quarantined, "the cluster knows another store of this node"));
         }
+        if !vouchers.is_empty() {
+            self.cx.store.put(Column::Private, &schema::start_vouchers(), &vouchers).or_stop(&self.cx)?;
+        }
         self.cx.store.put(Column::Private, &schema::start(), certificate).or_stop(&self.cx)?;
         self.cx.store.sync().await.or_stop(&self.cx)?;
         self.members.set_admitted();
         Ok(())
+    }
+
+    /// Checks the vouchers of a certificate that has exactly the voters of genesis.
+    fn accept_vouchers(&self, certificate: &StartCertificate, offered: &Vouchers) -> Result<Vouchers, Refusal> {
+        let signed = |answer: &NewStore| {
+            Some(Signed { signer: self.cx.genesis.members.get(&answer.node)?.key, signature: answer.signature })
+        };
+        self.cx.vouchers.accept(&Vec::from_iter(certificate.answers.iter().filter_map(signed)), offered)
+    }
+
+    /// In a strict cluster, the vouchers of the stored certificate.
+    pub(crate) fn stored_vouchers(&self) -> Result<Vouchers, Refusal> {
+        Ok(self.cx.store.read(Column::Private, &schema::start_vouchers()).or_stop(&self.cx)?.unwrap_or_default())
     }
 
     /// Runs until the cluster has started. The voter with the lowest id founds it.
@@ -123,27 +146,32 @@ impl<P: Platform> Bootstrap<P> {
     }
 
     async fn collect_attestations(&self) -> Result<(), Refusal> {
-        let mut answers = BTreeMap::from([(self.cx.me, self.new_store()?)]);
+        let own = self.new_store()?;
+        let mut vouchers = self.cx.vouchers.vouch(&own.signature)?;
+        let mut answers = BTreeMap::from([(self.cx.me, own)]);
         for node in self.cx.genesis.voters().into_iter().filter(|node| *node != self.cx.me) {
-            match self.peers.call(node, &WorkCall::NewStore, self.cx.timing.call).await {
-                Ok(WorkAnswer::NewStore(answer)) if answer.node == node => answers.insert(node, answer),
-                Ok(WorkAnswer::Refused(refusal)) if refusal.code == ErrorCode::WrongState => {
+            match self.peers.call_vouched(node, &WorkCall::NewStore, self.cx.timing.call).await {
+                Ok((WorkAnswer::NewStore(answer), offered)) if answer.node == node => {
+                    vouchers.merge(&offered);
+                    answers.insert(node, answer)
+                }
+                Ok((WorkAnswer::Refused(refusal), _)) if refusal.code == ErrorCode::WrongState => {
                     return self.fetch_certificate().await;
                 }
                 Ok(_) => return Err(misbehaved(format!("node {node} sent an unexpected reply"))),
                 Err(why) => return Err(Refusal::new(ErrorCode::NoQuorum, why)),
             };
         }
-        self.accept_certificate(&StartCertificate { answers: answers.into_values().collect() }).await
+        self.accept_certificate(&StartCertificate { answers: answers.into_values().collect() }, &vouchers).await
     }
 
     /// Accepts the certificate of the first peer that has one.
     async fn fetch_certificate(&self) -> Result<(), Refusal> {
         for node in self.members.others() {
-            if let Ok(WorkAnswer::Start(certificate)) =
-                self.peers.call(node, &WorkCall::StartCertificate, self.cx.timing.call).await
+            if let Ok((WorkAnswer::Start(certificate), offered)) =
+                self.peers.call_vouched(node, &WorkCall::StartCertificate, self.cx.timing.call).await
             {
-                return self.accept_certificate(&certificate).await;
+                return self.accept_certificate(&certificate, &offered).await;
             }
         }
         Ok(())
@@ -151,6 +179,7 @@ impl<P: Platform> Bootstrap<P> {
 
     /// Distributes the certificate to every voter, initialises Raft and commits the certificate.
     async fn initialise_raft(&self, certificate: StartCertificate) -> Result<(), Refusal> {
+        let _vouchers = self.accept_vouchers(&certificate, &self.stored_vouchers()?)?;
         if !self.replica.raft().is_initialized().await.unwrap_or(false) {
             for node in self.cx.genesis.voters().into_iter().filter(|node| *node != self.cx.me) {
                 match self.peers.call(node, &WorkCall::Start(certificate.clone()), self.cx.timing.call).await {

@@ -11,6 +11,7 @@ use symbolon_protocol::ballot::{Ballot, Grants};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{ClusterId, NodeId};
 use symbolon_protocol::identity::{PublicKey, Signature};
+use symbolon_protocol::internal::strict::{Signed, Strictness, Voucher, Vouchers};
 use symbolon_protocol::limits;
 
 use super::validation::max_term;
@@ -25,17 +26,27 @@ const TRANSFER_INTERVAL_MS: u64 = 30_000;
 
 type Reading = Box<dyn Fn() -> u64 + Send + Sync>;
 
+/// The grants of the latest term in which this node received any.
+#[derive(Default)]
+struct Received {
+    term: u64,
+    grants: Grants,
+    vouchers: BTreeMap<NodeId, Arc<Voucher>>,
+}
+
 /// This node's proof of its own election, and its checks of the claims that peers make about theirs.
 pub(super) struct Elections {
     me: NodeId,
     cluster: ClusterId,
+    strictness: Strictness,
     boot_ms: Reading,
     now_ms: Reading,
     /// The last result of [`Self::term_floor`], and the boot time at which it was computed.
     term_floor: Mutex<(u64, u64)>,
     electorates: Mutex<Vec<Voters>>,
-    /// The latest term in which this node received grants, and those grants.
-    grants: Mutex<(u64, Grants)>,
+    grants: Mutex<Received>,
+    /// The term in which each peer accepted this node's last append. It needs no vouchers for that term's grants.
+    followers: Mutex<BTreeMap<NodeId, u64>>,
     /// Limits claims of a newer vote.
     newer_votes: ClaimLimiter,
     /// Limits claims of unknown voters.
@@ -68,7 +79,7 @@ impl ClaimLimiter {
 impl Elections {
     pub(super) fn new(
         me: NodeId,
-        cluster: ClusterId,
+        (cluster, strictness): (ClusterId, Strictness),
         electorates: Vec<Voters>,
         clock: &Arc<Clock<impl Environment>>,
     ) -> Self {
@@ -77,11 +88,13 @@ impl Elections {
         Self {
             me,
             cluster,
+            strictness,
             boot_ms: Box::new(move || boot.boot_ms()),
             now_ms: Box::new(move || wall.now_ms()),
             term_floor: Mutex::new((0, clock.boot_ms())),
             electorates: Mutex::new(electorates),
             grants: Mutex::default(),
+            followers: Mutex::default(),
             newer_votes: ClaimLimiter::default(),
             new_voters: ClaimLimiter::default(),
             transfers: ClaimLimiter::default(),
@@ -91,7 +104,7 @@ impl Elections {
 
     pub(super) fn set_electorates(&self, electorates: Vec<Voters>) {
         // Grants of former voters prove nothing.
-        lock(&self.grants).1.retain(|node, _| electorates.iter().any(|voters| voters.contains_key(node)));
+        lock(&self.grants).grants.retain(|node, _| electorates.iter().any(|voters| voters.contains_key(node)));
         *lock(&self.electorates) = electorates;
     }
 
@@ -99,31 +112,62 @@ impl Elections {
         lock(&self.electorates).iter().find_map(|voters| voters.get(&voter).copied())
     }
 
-    /// Records a voter's grant to this node for a term; false if it does not verify.
-    pub(super) fn add_grant(&self, from: NodeId, term: u64, grant: Signature) -> bool {
+    /// Records a voter's grant to this node for a term; false if it does not verify, or lacks a voucher that it needs.
+    pub(super) fn add_grant(&self, from: NodeId, term: u64, grant: Signature, offered: &Vouchers) -> bool {
         let ballot = Ballot { term, leader: self.me };
-        if !self.key_of(from).is_some_and(|key| ballot.verifies(&key, &self.cluster, &grant)) {
+        let Some(signer) = self.key_of(from).filter(|key| ballot.verifies(key, &self.cluster, &grant)) else {
+            return false;
+        };
+        let voucher = offered.find(&self.cluster, &Signed { signer, signature: grant });
+        if self.strictness.is_strict() && voucher.is_none() {
             return false;
         }
-        let mut grants = lock(&self.grants);
-        if grants.0 < term {
-            *grants = (term, Grants::new());
+        let mut received = lock(&self.grants);
+        if received.term < term {
+            *received = Received { term, ..Received::default() };
         }
-        if grants.0 == term {
-            grants.1.insert(from, grant);
+        if received.term == term {
+            received.grants.insert(from, grant);
+            received.vouchers.extend(voucher.map(|voucher| (from, Arc::clone(voucher))));
         }
         true
     }
 
     /// This node's proof of election for a term.
-    pub(super) fn grants(&self, term: u64) -> Grants {
-        let grants = lock(&self.grants);
-        if grants.0 == term { grants.1.clone() } else { Grants::new() }
+    pub(super) fn grants(&self, term: u64) -> (Grants, Vouchers) {
+        let received = lock(&self.grants);
+        if received.term != term {
+            return Default::default();
+        }
+        (received.grants.clone(), received.grants.keys().filter_map(|node| received.vouchers.get(node)).collect())
     }
 
-    /// Whether the grants come from a majority of any electorate.
-    pub(super) fn elects(&self, ballot: Ballot, grants: &Grants) -> bool {
-        lock(&self.electorates).iter().any(|voters| ballot.elects(voters, &self.cluster, grants))
+    /// Whether a peer accepted this node's last append in this term.
+    pub(super) fn is_follower(&self, peer: NodeId, term: u64) -> bool {
+        lock(&self.followers).get(&peer) == Some(&term)
+    }
+
+    /// Records the term of an append that a peer accepted, or with `None` that it did not.
+    pub(super) fn set_follower(&self, peer: NodeId, term: Option<u64>) {
+        let mut followers = lock(&self.followers);
+        match term {
+            Some(term) => followers.insert(peer, term),
+            None => followers.remove(&peer),
+        };
+    }
+
+    /// Whether the grants come from a majority of any electorate. In a strict cluster, only vouched ones count.
+    pub(super) fn elects(&self, ballot: Ballot, grants: &Grants, offered: &Vouchers) -> bool {
+        let mut counted = grants.clone();
+        if self.strictness.is_strict() {
+            counted
+                .retain(|node, grant| self.key_of(*node).is_some_and(|key| offered.cover(&self.cluster, key, *grant)));
+        }
+        lock(&self.electorates).iter().any(|voters| ballot.elects(voters, &self.cluster, &counted))
+    }
+
+    pub(super) const fn strictness(&self) -> Strictness {
+        self.strictness
     }
 
     /// Excludes a peer that lost acknowledged entries: it may have lost its vote too.

@@ -8,6 +8,7 @@ use openraft::raft::{
 use symbolon_protocol::ballot::{Ballot, Grants};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::NodeId;
+use symbolon_protocol::internal::strict::Vouchers;
 use symbolon_protocol::peer::{RaftAnswer, RaftCall};
 use symbolon_protocol::state::records;
 use symbolon_protocol::wire::{Bytes, decode};
@@ -62,9 +63,10 @@ impl<P: Platform> RaftInbound<P> {
     }
 
     pub(crate) async fn handle(&self, from: NodeId, call: &[u8]) -> Result<RaftAnswer, Refusal> {
+        let (call, vouchers) = self.cx.vouchers.unwrap(call)?;
         match decode::<RaftCall>(call)? {
             RaftCall::Append(Bytes(bytes), grants) => {
-                self.append(from, unpack(&bytes).map_err(malformed)?, &grants).await
+                self.append(from, unpack(&bytes).map_err(malformed)?, &grants, &vouchers).await
             }
             RaftCall::Vote(Bytes(bytes)) => self.vote(from, unpack(&bytes).map_err(malformed)?).await,
             RaftCall::PreVote(Bytes(bytes)) => self.pre_vote(from, unpack(&bytes).map_err(malformed)?).await,
@@ -75,8 +77,8 @@ impl<P: Platform> RaftInbound<P> {
                 if self.snapshots.has_applied(&head)? {
                     return self.skip_snapshot(from, &vote);
                 }
-                self.check_snapshot_offer(from, &vote, &snapshot, &grants).await?;
-                self.snapshots.begin((from, vote, snapshot), head, &signatures)
+                self.check_snapshot_offer(from, &vote, &snapshot, &grants, &vouchers).await?;
+                self.snapshots.begin((from, vote, snapshot), head, &signatures, &vouchers)
             }
             RaftCall::SnapshotChunk { index, number, pairs } => self.snapshots.chunk(from, index, number, &pairs),
             RaftCall::SnapshotEnd { index, chunks } => self.snapshots.end(from, index, chunks).await,
@@ -137,9 +139,10 @@ impl<P: Platform> RaftInbound<P> {
         vote: &RaftVote,
         snapshot: &Snapshot,
         grants: &Grants,
+        vouchers: &Vouchers,
     ) -> Result<(), Refusal> {
         self.validate(from, |validator| validator.check_snapshot(from, vote, snapshot))?;
-        self.check_elected(from, vote, grants).await?;
+        self.check_elected(from, vote, grants, vouchers).await?;
         if self.replica.metrics(|m| *vote < m.vote) {
             // A deposed leader would only occupy the one incoming slot. Raft informs it when it appends.
             return Err(Refusal::new(ErrorCode::WrongState, "the snapshot comes from a deposed leader"));
@@ -152,10 +155,11 @@ impl<P: Platform> RaftInbound<P> {
         from: NodeId,
         mut rpc: AppendEntriesRequest<P::Raft>,
         grants: &Grants,
+        vouchers: &Vouchers,
     ) -> Result<RaftAnswer, Refusal> {
         let truncated_at =
             self.validate(from, |validator| validator.check_append(from, &mut rpc, |index| self.log.log_id_at(index)))?;
-        self.check_elected(from, &rpc.vote, grants).await?;
+        self.check_elected(from, &rpc.vote, grants, vouchers).await?;
         self.check_progress(from, &rpc.vote)?;
         let vote = rpc.vote;
         let mut answer = self.replica.raft().append_entries(rpc).await.map_err(stopped)?;
@@ -185,27 +189,34 @@ impl<P: Platform> RaftInbound<P> {
             now_ms: self.cx.now_ms(),
             applied_by_majority: self.replica.peers.applied_by_majority(),
             applied,
+            strictness: self.cx.vouchers.strictness(),
         };
         check(&validator).map_err(|rejection| rejection.report(from, &self.cx.counters))
     }
 
     /// Requires proof of election, except from the leader that Raft already follows and from a deposed one, which Raft
     /// rejects itself.
-    async fn check_elected(&self, from: NodeId, vote: &RaftVote, grants: &Grants) -> Result<(), Refusal> {
+    async fn check_elected(
+        &self,
+        from: NodeId,
+        vote: &RaftVote,
+        grants: &Grants,
+        vouchers: &Vouchers,
+    ) -> Result<(), Refusal> {
         if self.replica.metrics(|m| *vote <= m.vote) {
             return Ok(());
         }
         let term = vote.leader_id.term;
         let elections = &self.elections;
         let ballot = Ballot { term, leader: from };
-        if elections.elects(ballot, grants) {
+        if elections.elects(ballot, grants, vouchers) {
             return Ok(());
         }
         // It may have been elected by voters that this node does not know yet.
         let has_unknown_voters = grants.keys().any(|voter| elections.key_of(*voter).is_none());
         if has_unknown_voters && elections.accepts_new_voters(from) {
             self.reconfiguration.learn(from, u64::MAX).await?;
-            if elections.elects(ballot, grants) {
+            if elections.elects(ballot, grants, vouchers) {
                 return Ok(());
             }
         }

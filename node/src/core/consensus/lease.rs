@@ -13,6 +13,7 @@ use symbolon_protocol::fresh::{
 use symbolon_protocol::id::{NodeId, RequestId};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::internal::earlier;
+use symbolon_protocol::internal::strict::{Vouchers, wrap};
 use symbolon_protocol::limits;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::peer::{WorkAnswer, WorkCall};
@@ -27,8 +28,10 @@ use tokio::sync::{Notify, watch};
 use super::adopt::read_adoption;
 use super::boots::{PeerBoots, PositionThrottle, Urgency};
 use super::election::Voters;
+use super::gossip::Gossip;
 use super::members::Members;
 use super::peers::Peers;
+use super::positions::VouchedPosition;
 use super::raft_state::RequestName;
 use super::replica::Replica;
 use crate::core::context::{NodeContext, OrStop as _};
@@ -68,6 +71,7 @@ pub(crate) struct LeaseKeeper<P: Platform> {
     peers: Arc<Peers<P>>,
     replica: Arc<Replica<P>>,
     lease: Mutex<Lease>,
+    gossip: Gossip<P>,
     withdrawn: Mutex<Withdrawals>,
     /// Incremented whenever waiting requests should check again.
     changed: watch::Sender<u64>,
@@ -99,6 +103,7 @@ impl<P: Platform> LeaseKeeper<P> {
             peers: Arc::clone(&replica.peers),
             replica: Arc::clone(replica),
             lease: Mutex::new(Lease::new(cx.me, cx.cluster, proofs)),
+            gossip: Gossip::open(cx, &replica.members)?,
             withdrawn: Mutex::default(),
             changed: watch::Sender::new(0),
             wanted: Notify::new(),
@@ -129,7 +134,9 @@ impl<P: Platform> LeaseKeeper<P> {
 
     /// Records a verified position for a barrier and returns whether it counts; `None` after a store fault.
     /// A trusted position is stored durably, so that a later rollback of that node is detected.
-    pub(super) async fn record_position(self: &Arc<Self>, signed: &SignedPosition) -> Option<PositionTrust> {
+    pub(super) async fn record_position(self: &Arc<Self>, answer: &VouchedPosition) -> Option<PositionTrust> {
+        let VouchedPosition { signed, vouchers } = answer;
+        self.gossip.keep(signed.position.node, vouchers.clone());
         let trusted = self.with_lease(|lease, _| Ok(lease.compare_one(signed)))?;
         if trusted && signed.position.node != self.cx.me {
             self.boots
@@ -187,13 +194,16 @@ impl<P: Platform> LeaseKeeper<P> {
         self: &Arc<Self>,
         from: NodeId,
         question: Question,
+        offered: &Vouchers,
     ) -> Result<SignedPosition, Refusal> {
         if question.seen.len() > limits::POSITIONS_TOLD {
             return Err(Refusal::new(ErrorCode::TooLarge, "the poll relays too many positions"));
         }
         let applied = self.replica.applied_index();
         let tables = self.cx.tables();
-        self.with_lease(|lease, now| Ok(((), lease.compare(now, from, &question.seen, applied, &tables)?)));
+        let vouched = question.seen.iter().filter_map(|one| Some((*one, self.gossip.accept(one, offered)?)));
+        let (seen, _vouchers): (Vec<_>, Vec<_>) = vouched.unzip();
+        self.with_lease(|lease, now| Ok(((), lease.compare(now, from, &seen, applied, &tables)?)));
         if question.at_least > 0 {
             self.replica.wait_applied(question.at_least, APPLY_TIMEOUT).await;
         }
@@ -326,12 +336,18 @@ impl<P: Platform> LeaseKeeper<P> {
             Ok(lease.ask(now, nonce))
         });
         let Some(question) = question else { return };
-        let call = encode(&WorkCall::Position(question));
+        let has_seen_conflict = !lock(&self.lease).parted().is_empty();
+        let vouchers = self.gossip.vouchers(if has_seen_conflict { &question.seen } else { &[] });
+        let call = wrap(encode(&WorkCall::Position(question)), &vouchers);
         for node in others {
             let this = Arc::clone(self);
             let call = call.clone();
             P::spawn(async move {
-                if let Ok(WorkAnswer::Position(answer)) = this.peers.call_encoded(node, call, REPLY_TIMEOUT).await {
+                if let Ok((WorkAnswer::Position(answer), offered)) =
+                    this.peers.exchange(node, call, REPLY_TIMEOUT).await
+                    && let Some(vouchers) = this.gossip.accept(&answer, &offered)
+                {
+                    this.gossip.keep(node, vouchers);
                     this.on_position(node, &answer);
                 }
             });
@@ -389,7 +405,9 @@ impl<P: Platform> LeaseKeeper<P> {
                 let index = proof.index();
                 self.cx.counters.blame.count(proof.node());
                 tracing::error!(%peer, index, "excluding equivocating voter: it signed two histories");
-                let stored = self.cx.store.put(Column::Private, &private::equivocation(proof.node()), &**proof);
+                let row = private::equivocation(proof.node());
+                let stored =
+                    self.gossip.keep_proof(proof).and_then(|()| self.cx.store.put(Column::Private, &row, &**proof));
                 if stored.or_stop(&self.cx).is_ok() {
                     self.sync_soon();
                 }
@@ -415,7 +433,7 @@ impl<P: Platform> LeaseKeeper<P> {
     /// would fall behind.
     fn broadcast_proof(self: &Arc<Self>, proof: &Equivocation) {
         let question = Question { nonce: self.cx.new_nonce(), at_least: 0, seen: vec![proof.first, proof.second] };
-        let call = encode(&WorkCall::Position(question));
+        let call = wrap(encode(&WorkCall::Position(question)), &self.gossip.vouchers(&[]));
         for node in self.members.others() {
             let this = Arc::clone(self);
             let call = call.clone();

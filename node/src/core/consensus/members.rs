@@ -9,6 +9,7 @@ use symbolon_protocol::genesis::{Member, MemberRole, StartCertificate};
 use symbolon_protocol::id::{NodeId, StoreId};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::internal::CollectMap as _;
+use symbolon_protocol::internal::strict::take_links;
 use symbolon_protocol::limits;
 use symbolon_protocol::membership::{Followed, Link, is_majority};
 use symbolon_protocol::schema::private as schema;
@@ -163,7 +164,8 @@ impl<P: Platform> Members<P> {
         let mut followed = known.unwrap_or_else(|| Followed::genesis(&self.cx.genesis));
         loop {
             let links = links::links_after(&self.cx.tables(), followed.version(), limits::LINKS)?;
-            match followed.take_all(links) {
+            let vouchers = self.cx.link_vouchers(&links)?;
+            match take_links(&mut followed, links, &vouchers) {
                 Ok(0) => return Ok(followed),
                 Ok(_) => {}
                 Err(error) => return Err(StoreFault(format!("a stored membership link is invalid: {error}"))),

@@ -10,6 +10,7 @@ pub(crate) mod bootstrap;
 pub(crate) mod clock_watch;
 pub(crate) mod diagnosis;
 mod election;
+mod gossip;
 pub(crate) mod inbound;
 pub(crate) mod lease;
 mod lineage;
@@ -86,7 +87,12 @@ impl<P: Platform> Consensus<P> {
         let applied = machine.applied_index();
         let log_end = log.last()?.map(|id| id.index);
         let membership = Membership::read(&cx.tables())?;
-        let elections = Arc::new(Elections::new(cx.me, cx.cluster, membership.electorates.clone(), &cx.clock));
+        let elections = Arc::new(Elections::new(
+            cx.me,
+            (cx.cluster, cx.vouchers.strictness()),
+            membership.electorates.clone(),
+            &cx.clock,
+        ));
         let members = Members::new(&cx, membership);
         let peers = Peers::new(&cx, &members, transport.clone(), &elections);
 

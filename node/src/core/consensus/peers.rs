@@ -9,8 +9,10 @@ use openraft::async_runtime::Instant as _;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::genesis::Member;
 use symbolon_protocol::id::NodeId;
+use symbolon_protocol::internal::strict::{Signed, Vouchers, signatures_of_call, signatures_of_work, wrap};
 use symbolon_protocol::membership::{is_majority, majority};
-use symbolon_protocol::peer::{PeerStatus, WorkAnswer, WorkCall};
+use symbolon_protocol::peer::{PeerCall, PeerStatus, WorkAnswer, WorkCall};
+use symbolon_protocol::table::StoreFault;
 use symbolon_protocol::wire::{Wire, decode, encode};
 
 use super::boots::PeerBoots;
@@ -67,22 +69,70 @@ impl<P: Platform> Peers<P> {
     ///
     /// The timeout is extended by two round trips: one for the call, and one that the peer may need to answer it.
     pub(crate) async fn call(&self, to: NodeId, call: &WorkCall, timeout: Duration) -> Result<WorkAnswer, String> {
-        self.call_encoded(to, encode(call), timeout).await
+        Ok(self.call_vouched(to, call, timeout).await?.0)
     }
 
+    /// Like [`Self::call`], and also returns the vouchers beside the answer, which are not checked yet.
+    pub(crate) async fn call_vouched(
+        &self,
+        to: NodeId,
+        call: &WorkCall,
+        timeout: Duration,
+    ) -> Result<(WorkAnswer, Vouchers), String> {
+        let call = self.with_vouchers(encode(call), || signatures_of_work(&self.cx.tables, self.cx.me, call))?;
+        self.exchange(to, call, timeout).await
+    }
+
+    /// Like [`Self::call_vouched`], for any call.
+    pub(crate) async fn call_peer<A: Wire>(
+        &self,
+        to: NodeId,
+        call: PeerCall,
+        timeout: Duration,
+    ) -> Result<(A, Vouchers), String> {
+        let call = self.with_vouchers(encode(&call), || signatures_of_call(&self.cx.tables, self.cx.me, &call))?;
+        self.exchange(to, call, timeout).await
+    }
+
+    /// In a strict cluster, adds the vouchers for the signatures of an encoded call.
+    fn with_vouchers(
+        &self,
+        call: Vec<u8>,
+        signatures: impl FnOnce() -> Result<Result<Vec<Signed>, Refusal>, StoreFault>,
+    ) -> Result<Vec<u8>, String> {
+        if !self.cx.vouchers.is_strict() {
+            return Ok(call);
+        }
+        let signatures = signatures().or_stop(&self.cx).flatten();
+        let vouchers = signatures.and_then(|signatures| self.cx.vouchers.gather(&signatures));
+        Ok(wrap(call, &vouchers.map_err(|refusal| refusal.to_string())?))
+    }
+
+    /// Sends a call as it is, so it must need no vouchers or have them already.
     pub(crate) async fn call_encoded<A: Wire>(
         &self,
         to: NodeId,
         call: Vec<u8>,
         timeout: Duration,
     ) -> Result<A, String> {
+        Ok(self.exchange(to, call, timeout).await?.0)
+    }
+
+    /// Like [`Self::call_encoded`], and also returns the vouchers beside the answer.
+    pub(super) async fn exchange<A: Wire>(
+        &self,
+        to: NodeId,
+        call: Vec<u8>,
+        timeout: Duration,
+    ) -> Result<(A, Vouchers), String> {
         self.elections.check_not_rolled_back(to).map_err(|refusal| refusal.to_string())?;
         let _open = self.cx.counters.calls_open.enter();
         let timeout = self.cx.round_trips.extend(timeout, 2);
         let called = P::timeout(timeout, self.transport.call(to, Lane::Work, call)).await;
         let timed_out = |_| format!("{} did not answer within {timeout:?}", self.members.name_of(to));
         let bytes = called.map_err(timed_out)?.map_err(|error| error.to_string())?;
-        decode(&bytes).map_err(|error| format!("{} sent a malformed reply: {error}", self.members.name_of(to)))
+        let answer = self.cx.vouchers.unwrap(&bytes).and_then(|(answer, vouchers)| Ok((decode(answer)?, vouchers)));
+        answer.map_err(|error| format!("{} sent a malformed reply: {error}", self.members.name_of(to)))
     }
 
     pub(crate) fn is_reachable(&self, node: NodeId) -> bool {

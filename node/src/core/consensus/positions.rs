@@ -8,11 +8,9 @@ use std::time::Duration;
 use symbolon_protocol::fresh::{Question, SignedPosition};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::internal::strict::{Signed, Vouchers, identity_of};
 use symbolon_protocol::membership::majority;
 use symbolon_protocol::peer::{WorkAnswer, WorkCall};
-use symbolon_protocol::schema::replicated;
-use symbolon_protocol::state::members::DepartedRecord;
-use symbolon_protocol::table::read;
 use symbolon_protocol::{history, limits};
 use tokio::sync::watch;
 
@@ -34,7 +32,19 @@ const POLL_INTERVAL_MS: u64 = 5_000 / limits::PEER_QUESTIONS as u64;
 /// A poll that has not brought a majority is repeated after this time.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-type Latest = BTreeMap<NodeId, SignedPosition>;
+/// A node's position, with its voucher in a strict cluster.
+#[derive(Clone)]
+pub(super) struct VouchedPosition {
+    pub(super) signed: SignedPosition,
+    pub(super) vouchers: Vouchers,
+}
+
+/// Separates positions from their vouchers.
+pub(super) fn split_vouchers(positions: &[VouchedPosition]) -> (Vec<SignedPosition>, Vouchers) {
+    (positions.iter().map(|one| one.signed).collect(), positions.iter().flat_map(|one| one.vouchers.iter()).collect())
+}
+
+type Latest = BTreeMap<NodeId, VouchedPosition>;
 
 /// The last poll of the voters.
 #[derive(Clone, Copy, Default)]
@@ -61,7 +71,7 @@ struct Quorum<'a> {
 }
 
 impl Quorum<'_> {
-    fn counts(&self, SignedPosition { position, .. }: &SignedPosition) -> bool {
+    fn counts(&self, VouchedPosition { signed: SignedPosition { position, .. }, .. }: &VouchedPosition) -> bool {
         position.applied >= self.index && !self.equivocators.contains(&position.node)
     }
 
@@ -102,7 +112,7 @@ impl<P: Platform> Positions<P> {
         self: &Arc<Self>,
         index: u64,
         sets: &[BTreeSet<NodeId>],
-    ) -> Option<Vec<SignedPosition>> {
+    ) -> Option<Vec<VouchedPosition>> {
         let quorum = Quorum { index, sets, equivocators: self.lease.equivocators() };
         let retry_delay = self.cx.round_trips.extend(RETRY_DELAY, 2);
         let collect = async {
@@ -112,7 +122,7 @@ impl<P: Platform> Positions<P> {
                 let _ = P::timeout(retry_delay, async { latest.wait_for(|all| quorum.is_reached(all)).await.is_ok() })
                     .await;
             }
-            self.latest.borrow().values().copied().filter(|signed| quorum.counts(signed)).collect()
+            self.latest.borrow().values().filter(|one| quorum.counts(one)).cloned().collect()
         };
         P::timeout(self.cx.round_trips.extend(Duration::from_millis(limits::BARRIER_MS), 2), collect).await.ok()
     }
@@ -144,30 +154,36 @@ impl<P: Platform> Positions<P> {
     }
 
     async fn update_latest(self: Arc<Self>, node: NodeId, index: u64) {
-        let Some(signed) = self.ask(node, index).await else { return };
-        if self.is_on_own_history(&signed).await {
+        let Some(answer) = self.ask(node, index).await else { return };
+        if self.is_on_own_history(&answer.signed).await {
             self.latest.send_modify(|latest| {
-                if latest.get(&node).is_none_or(|known| known.position.applied < signed.position.applied) {
-                    latest.insert(node, signed);
+                if latest.get(&node).is_none_or(|known| known.signed.position.applied < answer.signed.position.applied)
+                {
+                    latest.insert(node, answer);
                 }
             });
         }
     }
 
-    /// A node's position at or beyond an index, with its signature verified.
-    pub(super) async fn ask(&self, node: NodeId, index: u64) -> Option<SignedPosition> {
+    /// A node's position at or beyond an index, with its signature and its voucher verified.
+    pub(super) async fn ask(&self, node: NodeId, index: u64) -> Option<VouchedPosition> {
         let nonce = self.cx.new_nonce();
         if node == self.cx.me {
             self.replica.wait_applied(index, REPLY_TIMEOUT).await;
-            return self.lease.own_position(nonce).await.ok().filter(|own| own.position.applied >= index);
+            let signed = self.lease.own_position(nonce).await.ok()?;
+            let vouchers = self.cx.vouchers.vouch(&signed.signature).ok()?;
+            return (signed.position.applied >= index).then_some(VouchedPosition { signed, vouchers });
         }
         let question = WorkCall::Position(Question { nonce, at_least: index, seen: Vec::new() });
-        let Ok(WorkAnswer::Position(signed)) = self.peers.call(node, &question, REPLY_TIMEOUT).await else {
+        let Ok((WorkAnswer::Position(signed), offered)) = self.peers.call_vouched(node, &question, REPLY_TIMEOUT).await
+        else {
             return None;
         };
         let position = &signed.position;
         let is_asked_for = position.node == node && position.nonce == nonce && position.applied >= index;
-        (is_asked_for && signed.verifies(&self.current_or_former_key(node)?, &self.cx.cluster)).then_some(signed)
+        let signer = self.current_or_former_key(node)?;
+        let vouchers = self.cx.vouchers.accept(&[Signed { signer, signature: signed.signature }], &offered).ok()?;
+        (is_asked_for && signed.verifies(&signer, &self.cx.cluster)).then_some(VouchedPosition { signed, vouchers })
     }
 
     /// Whether this node's history has the same root at a signed position. A node on another history confirms nothing.
@@ -177,7 +193,6 @@ impl<P: Platform> Positions<P> {
     }
 
     fn current_or_former_key(&self, node: NodeId) -> Option<PublicKey> {
-        let departed = || read::<DepartedRecord>(&self.cx.tables(), &replicated::departed(node)).or_stop(&self.cx);
-        self.members.key_of(node).or_else(|| Some(departed().ok()??.key))
+        self.members.key_of(node).or_else(|| identity_of(&self.cx.tables, node).or_stop(&self.cx).ok()?)
     }
 }

@@ -20,6 +20,7 @@ use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use symbolon_protocol::id::NodeId;
+use symbolon_protocol::internal::strict::{Strictness, Vouchers, unwrap, wrap};
 use symbolon_protocol::membership::is_majority;
 use symbolon_protocol::peer::{PeerCall, RaftAnswer, RaftCall};
 use symbolon_protocol::wire::{Bytes, decode, encode};
@@ -128,31 +129,42 @@ impl<C: NodeTypes, T: Transport, S: Store> RaftNetworkFactory<C> for RaftNetwork
 impl<T: Transport, S: Store> RaftPeer<T, S> {
     /// Sends one call on the Raft lane. Every failure is reported as unreachable, so that Raft backs off before it
     /// retries.
-    async fn exchange<C: NodeTypes>(&self, call: RaftCall, timeout: Duration) -> Result<RaftAnswer, Unreachable<C>> {
+    async fn exchange<C: NodeTypes>(
+        &self,
+        call: RaftCall,
+        vouchers: &Vouchers,
+        timeout: Duration,
+    ) -> Result<(RaftAnswer, Vouchers), Unreachable<C>> {
         let target = self.target.ok_or_else(|| failed("no such node"))?;
         self.network.elections.check_not_rolled_back(target).map_err(failed)?;
-        let called = self.network.transport.call(target, Lane::Raft, encode(&call));
+        let called = self.network.transport.call(target, Lane::Raft, wrap(encode(&call), vouchers));
         let timed_out = |_| failed(format!("node {target} did not answer within {timeout:?}"));
         let bytes = C::timeout(timeout, called).await.map_err(timed_out)?.map_err(failed)?;
-        match decode(&bytes).map_err(failed)? {
+        let (answer, offered) = match self.network.elections.strictness() {
+            Strictness::Off => (bytes.as_slice(), Vouchers::default()),
+            Strictness::Strict => unwrap(&bytes).map_err(failed)?,
+        };
+        match decode(answer).map_err(failed)? {
             RaftAnswer::Refused(refusal) => Err(failed(refusal)),
-            answer => Ok(answer),
+            answer => Ok((answer, offered)),
         }
     }
 
     /// Sends a request in one of this node's terms, and returns the reply and whether it carried a valid grant.
     async fn request<C: NodeTypes, Q: Serialize, A: DeserializeOwned>(
         &self,
-        wrap: impl FnOnce(Bytes) -> RaftCall,
-        request: &Q,
+        to_call: impl FnOnce(Bytes) -> RaftCall,
+        (request, vouchers): (&Q, &Vouchers),
         term: u64,
         timeout: Duration,
     ) -> Result<(A, Grant), Unreachable<C>> {
-        let call = wrap(Bytes(pack(request).map_err(failed)?));
-        let (bytes, grant) = match self.exchange::<C>(call, timeout).await? {
+        let call = to_call(Bytes(pack(request).map_err(failed)?));
+        let (answer, offered) = self.exchange::<C>(call, vouchers, timeout).await?;
+        let (bytes, grant) = match answer {
             RaftAnswer::Raft(bytes) => (bytes, Grant::Absent),
             RaftAnswer::Granted(bytes, grant) => {
-                let verifies = self.target.is_some_and(|target| self.network.elections.add_grant(target, term, grant));
+                let verifies =
+                    self.target.is_some_and(|target| self.network.elections.add_grant(target, term, grant, &offered));
                 (bytes, if verifies { Grant::Verified } else { Grant::Absent })
             }
             _ => return Err(failed("the reply does not match the call")),
@@ -196,9 +208,11 @@ impl<T: Transport, S: Store> RaftPeer<T, S> {
             return Err(failed(format!("snapshot {index} is not signed by a majority yet")));
         }
         let meta = Bytes(pack(&(vote, snapshot.clone())).map_err(failed)?);
-        let grants = self.network.elections.grants(vote.leader_id.term);
+        let (grants, mut vouchers) = self.network.elections.grants(vote.leader_id.term);
+        vouchers.merge(&self.network.snapshots.vouchers(signatures.keys().copied()).map_err(failed)?);
+        let none = Vouchers::default();
         let begin = RaftCall::SnapshotBegin { meta, head, signatures: signatures.into_iter().collect(), grants };
-        if let RaftAnswer::Raft(bytes) = self.exchange::<C>(begin, timeout).await? {
+        if let (RaftAnswer::Raft(bytes), _) = self.exchange::<C>(begin, &vouchers, timeout).await? {
             return self.installed::<C>(&bytes, &vote);
         }
         for number in 0..snapshot.chunks {
@@ -206,11 +220,11 @@ impl<T: Transport, S: Store> RaftPeer<T, S> {
                 C::sleep(CHUNK_PAUSE).await;
             }
             let chunk = self.network.snapshots.chunk(slot, index, number).map_err(failed)?;
-            self.exchange::<C>(RaftCall::SnapshotChunk { index, number, pairs: chunk }, timeout).await?;
+            self.exchange::<C>(RaftCall::SnapshotChunk { index, number, pairs: chunk }, &none, timeout).await?;
         }
         // Installation may outlast the timeout. The snapshot is then offered again, and acknowledged at once if it is
         // installed.
-        match self.exchange::<C>(RaftCall::SnapshotEnd { index, chunks: snapshot.chunks }, timeout).await? {
+        match self.exchange::<C>(RaftCall::SnapshotEnd { index, chunks: snapshot.chunks }, &none, timeout).await?.0 {
             RaftAnswer::Raft(bytes) => self.installed::<C>(&bytes, &vote),
             _ => Err(failed("the reply does not match the call")),
         }
@@ -243,14 +257,18 @@ impl<C: NodeTypes, T: Transport, S: Store> RaftNetworkV2<C> for RaftPeer<T, S> {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<C>, RPCError<C>> {
         let term = rpc.vote.leader_id.term;
-        let grants = self.network.elections.grants(term);
+        let target = self.target.ok_or_else(|| failed("no such node"))?;
+        let (grants, vouchers) = self.network.elections.grants(term);
+        let vouchers = if self.network.elections.is_follower(target, term) { Vouchers::default() } else { vouchers };
         let (base, round_trips) = &self.network.append;
         // A large batch takes several round trips while TCP's window grows.
         let timeout = round_trips.extend(*base, 4).max(option.hard_ttl());
         let call = |bytes| RaftCall::Append(bytes, grants);
         // Read before the call: an acknowledgement of a concurrent append may be later than this reply.
         let prev_acknowledged = rpc.prev_log_id.is_some_and(|id| self.has_acknowledged(term, id));
-        let (mut answer, _) = self.request::<C, _, _>(call, &rpc, term, timeout).await?;
+        let answered = self.request::<C, _, _>(call, (&rpc, &vouchers), term, timeout).await;
+        self.network.elections.set_follower(target, answered.is_ok().then_some(term));
+        let (mut answer, _) = answered?;
         if !is_plausible_reply(&rpc, &answer) {
             return Err(implausible::<C>().into());
         }
@@ -292,7 +310,7 @@ impl<C: NodeTypes, T: Transport, S: Store> RaftNetworkV2<C> for RaftPeer<T, S> {
         rpc.leadership_transfer = false;
         let term = rpc.vote.leader_id.term;
         let (answer, grant): (VoteResponse<C>, _) =
-            self.request::<C, _, _>(RaftCall::Vote, &rpc, term, option.hard_ttl()).await?;
+            self.request::<C, _, _>(RaftCall::Vote, (&rpc, &Vouchers::default()), term, option.hard_ttl()).await?;
         // A vote without a grant is useless as proof of election.
         let is_usable = grant == Grant::Verified || !answer.vote_granted;
         let vote = self.network.accepted_vote(self.target, answer.vote, &rpc.vote).filter(|_| is_usable);
@@ -302,7 +320,7 @@ impl<C: NodeTypes, T: Transport, S: Store> RaftNetworkV2<C> for RaftPeer<T, S> {
     async fn pre_vote(&mut self, rpc: VoteRequest<C>, option: RPCOption) -> Result<VoteResponse<C>, RPCError<C>> {
         let term = rpc.vote.leader_id.term;
         let (answer, _): (VoteResponse<C>, _) =
-            self.request::<C, _, _>(RaftCall::PreVote, &rpc, term, option.hard_ttl()).await?;
+            self.request::<C, _, _>(RaftCall::PreVote, (&rpc, &Vouchers::default()), term, option.hard_ttl()).await?;
         let vote = self.network.accepted_vote(self.target, answer.vote, &rpc.vote).ok_or_else(implausible::<C>)?;
         Ok(VoteResponse { vote, ..answer })
     }

@@ -11,6 +11,7 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::fresh::Enforced;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::identity::Domain;
+use symbolon_protocol::internal::strict::take_links;
 use symbolon_protocol::limits;
 use symbolon_protocol::membership::{Endorsement, Followed};
 use symbolon_protocol::outcome::Outcome;
@@ -123,9 +124,9 @@ impl<P: Platform> Reconfiguration<P> {
         while self.members.current().version < version {
             let mut followed = self.members.verified_chain().or_stop(&self.cx)?;
             let call = WorkCall::Chain { after: followed.version() };
-            let answer = self.peers.call(from, &call, self.cx.timing.call).await;
-            let Ok(WorkAnswer::Chain(links)) = answer else { break };
-            let taken = followed.take_all(links).map_err(|error| {
+            let answer = self.peers.call_vouched(from, &call, self.cx.timing.call).await;
+            let Ok((WorkAnswer::Chain(links), vouchers)) = answer else { break };
+            let taken = take_links(&mut followed, links, &vouchers).map_err(|error| {
                 tracing::error!(peer = %from, %error, "peer sent an invalid membership change");
                 misbehaved(format!("node {from} sent invalid membership links: {error}"))
             })?;

@@ -11,19 +11,21 @@ use symbolon_protocol::contribute::Clocks;
 use symbolon_protocol::entry::{Entry, Payload};
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::NodeId;
+use symbolon_protocol::internal::strict::{VouchedEntry, Vouchers, check_entry_vouchers, signatures_of_payload, wrap};
 use symbolon_protocol::membership::majority;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::peer::{PeerStatus, WorkAnswer, WorkCall};
+use symbolon_protocol::state;
 use symbolon_protocol::state::members::VoterSets;
 use symbolon_protocol::state::records;
 use symbolon_protocol::wire::{decode, encode};
-use symbolon_protocol::{limits, state};
 use tokio::sync::{Semaphore, watch};
 
 use super::members::Members;
 use super::peers::Peers;
 use super::raft_state::StateMachine;
 use super::rounds::Rounds;
+use super::validation::entry_bytes;
 use super::{OrRefuse as _, node_id, raft_id};
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::lock;
@@ -198,10 +200,11 @@ impl<P: Platform> Replica<P> {
 
     /// Commits a payload; `no_quorum` unless this node leads a reachable majority.
     pub(crate) async fn propose_as_leader(&self, payload: &Payload) -> Result<(u64, Outcome), Refusal> {
-        let entry = encode(&Entry { time_ms: self.cx.now_ms(), payload: payload.clone() });
-        if entry.len() > limits::ENTRY_BYTES {
-            let message = format!("an entry has at most {} bytes", limits::ENTRY_BYTES);
-            return Err(Refusal::new(ErrorCode::TooLarge, message));
+        let entry = Entry { time_ms: self.cx.now_ms(), payload: payload.clone() };
+        let entry = encode(&VouchedEntry { entry, vouchers: self.vouchers_for(payload)? });
+        let most_bytes = entry_bytes(self.cx.vouchers.strictness());
+        if entry.len() > most_bytes {
+            return Err(Refusal::new(ErrorCode::TooLarge, format!("an entry has at most {most_bytes} bytes")));
         }
         let membership = self.members.current();
         // Replication resets the followers' election timers, so writes would keep this leader from being replaced.
@@ -223,6 +226,16 @@ impl<P: Platform> Replica<P> {
                 | ClientWriteError::PreconditionFailed(_),
             )) => Err(self.no_quorum()),
         }
+    }
+
+    /// In a strict cluster, the vouchers with which `apply` accepts a payload.
+    fn vouchers_for(&self, payload: &Payload) -> Result<Vouchers, Refusal> {
+        if !self.cx.vouchers.is_strict() {
+            return Ok(Vouchers::default());
+        }
+        let signatures = signatures_of_payload(&self.cx.tables, payload).or_stop(&self.cx)??;
+        let vouchers = self.cx.vouchers.gather(&signatures)?;
+        check_entry_vouchers(&self.cx.cluster, &signatures, &vouchers).map(|()| vouchers)
     }
 
     /// The `no_quorum` refusal, naming the unreachable voters.
@@ -418,7 +431,8 @@ impl<P: Platform> Replica<P> {
     }
 
     async fn propose_until_done(&self, payload: &Payload) -> Result<(u64, Outcome), Refusal> {
-        let call = encode(&WorkCall::Propose(payload.clone()));
+        let vouchers = self.vouchers_for(payload)?;
+        let call = wrap(encode(&WorkCall::Propose(payload.clone())), &vouchers);
         loop {
             let result = match self.leader() {
                 Some(leader) if leader == self.cx.me => self.propose_as_leader(payload).await,

@@ -10,6 +10,7 @@ use openraft::{EmptyNode, EntryPayload, Membership};
 use symbolon_protocol::entry::Entry;
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::id::NodeId;
+use symbolon_protocol::internal::strict::{Strictness, VOUCHED_ENTRY_BYTES, VouchedEntry};
 use symbolon_protocol::limits;
 use symbolon_protocol::state::members::VoterSets;
 use symbolon_protocol::wire::decode;
@@ -36,6 +37,15 @@ pub(super) struct Validator {
     /// clocks that have since been corrected.
     pub(super) applied_by_majority: Option<u64>,
     pub(super) applied: Option<RaftLogId>,
+    pub(super) strictness: Strictness,
+}
+
+/// The size limit of an entry, in bytes.
+pub(super) const fn entry_bytes(strictness: Strictness) -> usize {
+    match strictness {
+        Strictness::Off => limits::ENTRY_BYTES,
+        Strictness::Strict => VOUCHED_ENTRY_BYTES,
+    }
 }
 
 /// How far the log may extend beyond the last applied entry.
@@ -209,9 +219,14 @@ impl Validator {
         match &entry.payload {
             EntryPayload::Blank => true,
             EntryPayload::Normal(bytes) => {
-                let ahead = decode::<Entry>(&bytes.0).map(|e| e.time_ms.saturating_sub(self.now_ms));
+                let decoded = match self.strictness {
+                    Strictness::Off => decode::<Entry>(&bytes.0),
+                    Strictness::Strict => decode::<VouchedEntry>(&bytes.0).map(|vouched| vouched.entry),
+                };
+                let ahead = decoded.map(|entry| entry.time_ms.saturating_sub(self.now_ms));
                 let is_history = Some(entry.log_id.index) <= self.applied_by_majority;
-                bytes.0.len() <= limits::ENTRY_BYTES && ahead.is_ok_and(|ms| is_history || ms <= limits::ENTRY_AHEAD_MS)
+                bytes.0.len() <= entry_bytes(self.strictness)
+                    && ahead.is_ok_and(|ms| is_history || ms <= limits::ENTRY_AHEAD_MS)
             }
             EntryPayload::Membership(membership) => is_authorised(membership, &self.sets, &self.members),
         }
@@ -299,6 +314,7 @@ mod tests {
             now_ms: 1_000_000,
             applied_by_majority: None,
             applied: Some(id(5, 3)),
+            strictness: Strictness::Off,
         }
     }
 

@@ -20,7 +20,7 @@ use symbolon_protocol::internal::envelope::{check_single, needs_envelope};
 use symbolon_protocol::peer::{EvaluateAnswer, PeerCall};
 use symbolon_protocol::release::{Caller, UseRequest as _};
 use symbolon_protocol::request::{Command, SignedRequest, VerifiedRequest};
-use symbolon_protocol::wire::{Bytes, encode};
+use symbolon_protocol::wire::Bytes;
 
 use super::CATCH_UP;
 use super::coordination::{Coordination, ROUND};
@@ -267,7 +267,12 @@ impl<P: Platform> Evaluations<P> {
             return (node, Some(self.contribute(caller, Arc::clone(call)).await));
         }
         let asked = P::now();
-        let answer = match self.peers.call_encoded(node, encode(&PeerCall::Evaluate(Arc::clone(call))), ROUND).await {
+        let answer = match self
+            .peers
+            .call_peer(node, PeerCall::Evaluate(Arc::clone(call)), ROUND)
+            .await
+            .map(|(answer, _)| answer)
+        {
             Ok(EvaluateAnswer::Contribution(contribution)) => {
                 self.shared.record_latency(node, asked.elapsed());
                 Some(Ok(contribution))

@@ -4,13 +4,15 @@ use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::id::Digest;
 use symbolon_protocol::internal::envelope::{Enclosed, Envelope, EnvelopeAnswer, Offer, Outcome};
+use symbolon_protocol::internal::strict::{Vouchers, signatures_of_envelope};
 use symbolon_protocol::request::{Command, SignedRequest, VerifiedRequest};
 use symbolon_protocol::wire::{Bytes, decode};
 use symbolon_rpc::anonymous::Account;
 use symbolon_rpc::convert::{from_status, to_status};
+use symbolon_rpc::v1::SignReply;
 use tonic::Status;
 
-use super::{ClientService, InFlight};
+use super::{ClientService, InFlight, bytes_of};
 use crate::core::holder::evaluation::envelopes::{Collected, Served};
 use crate::core::holder::evaluation::{Delivery, Job};
 use crate::core::types::{Environment, NodeTypes, Transport};
@@ -26,11 +28,37 @@ struct Admitted<'a> {
     known_certificate: Option<Digest>,
 }
 
+fn certificate_in(outcome: &Outcome) -> Option<&[u8]> {
+    match outcome {
+        Outcome::Served { certificate: Bytes(certificate), .. } if !certificate.is_empty() => Some(certificate),
+        Outcome::Served { .. } | Outcome::Refused(_) | Outcome::Deferred => None,
+    }
+}
+
 impl<C: NodeTypes, T: Transport, S: Store, E: Environment> ClientService<C, T, S, E> {
-    pub(super) async fn answer_envelope(&self, account: &Account, bytes: &[u8]) -> Result<EnvelopeAnswer, Status> {
-        let cluster = self.core.cluster();
+    pub(super) async fn reply_to_envelope(
+        &self,
+        account: &Account,
+        bytes: &[u8],
+        offered: &[u8],
+    ) -> Result<SignReply, Status> {
         let envelope: Envelope = decode(bytes).map_err(|error| to_status(&error.into()))?;
-        envelope.check(&cluster).map_err(|refusal| to_status(&refusal))?;
+        envelope.check(&self.core.cluster()).map_err(|refusal| to_status(&refusal))?;
+        let signatures = || signatures_of_envelope(&envelope.offer, envelope.requests.iter().map(|one| &one.request));
+        let _vouchers = self.accept_vouchers(signatures, offered)?;
+        let answer = self.answer_envelope(account, envelope).await?;
+        let certificates = Vec::from_iter(answer.outcomes.iter().filter_map(certificate_in));
+        let vouchers: Vouchers = answer.replies.iter().flat_map(|reply| reply.vouchers.iter()).collect();
+        Ok(SignReply {
+            envelope: bytes_of(&answer),
+            vouchers: vouchers.to_field().into(),
+            activations: self.prove_encoded(certificates).await?,
+            ..SignReply::default()
+        })
+    }
+
+    async fn answer_envelope(&self, account: &Account, envelope: Envelope) -> Result<EnvelopeAnswer, Status> {
+        let cluster = self.core.cluster();
         let Envelope { offer, requests } = envelope;
         requests.iter().take(1).for_each(|first| self.authenticate(account, &first.request));
         // An anonymous connection pays for one request in each call.

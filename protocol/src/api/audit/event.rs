@@ -57,7 +57,7 @@ impl Event {
         };
         let mut event = Self {
             time_ms: None,
-            action: "raft",
+            action: if record.is_unvouched() { "unvouched entry" } else { "raft" },
             client: None,
             request: None,
             node: None,

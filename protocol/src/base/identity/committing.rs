@@ -1,19 +1,24 @@
 //! Identities whose Ed25519 public key commits to an ML-DSA key (`docs/spec/strict.md`).
 
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
+
 use curve25519_dalek::edwards::CompressedEdwardsY;
 use curve25519_dalek::{EdwardsPoint, Scalar};
 use ed25519_dalek::VerifyingKey;
 use ed25519_dalek::hazmat::{ExpandedSecretKey, raw_sign};
-use ml_dsa::{ExpandedSigningKey, MlDsa44};
-use rand_core::{CryptoRng, RngCore};
 use sha2::{Digest as _, Sha512};
 use zeroize::Zeroizing;
 
-use super::{PublicKey, Signature};
+use super::kinds::{Protection, protection_of};
+use super::ml_dsa::{KEY_BYTES, MlDsaKey};
+use super::{Identity, PublicKey, Secret, Signature, tagged_preimage};
+use crate::base::id::ClusterId;
+use crate::base::memo::lock;
 use crate::base::wire::Writer;
 
-pub(super) const ML_DSA_KEY_BYTES: usize = 1_312;
-pub(super) const ML_DSA_SIGNATURE_BYTES: usize = 2_420;
+/// How many of its latest signatures an identity can still vouch for.
+const REMEMBERED: usize = 4_096;
 
 /// `SHA-512(bytes(tag) || parts)`. All parts have fixed lengths.
 fn wide_hash(tag: &str, parts: &[&[u8]]) -> Zeroizing<[u8; 64]> {
@@ -30,12 +35,13 @@ fn derive(tag: &str, seed: &[u8; 32]) -> Zeroizing<[u8; 32]> {
 
 /// The two keys that a public key commits to.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct Opening {
+pub struct Opening {
     /// A0, an encoded point.
     inner: [u8; 32],
-    pub(super) ml_dsa: [u8; ML_DSA_KEY_BYTES],
+    pub(super) ml_dsa: [u8; KEY_BYTES],
 }
 crate::wire_struct!(Opening { inner, ml_dsa });
+impl_fmt!(Debug for Opening, |_| "Opening");
 
 impl Opening {
     pub(super) fn tweak(&self) -> Scalar {
@@ -43,57 +49,160 @@ impl Opening {
     }
 
     /// Whether `identity` is the commitment to these keys.
-    pub(super) fn opens(&self, identity: &PublicKey) -> bool {
+    #[must_use]
+    pub fn opens(&self, identity: &PublicKey) -> bool {
         let commitment = |inner| inner + EdwardsPoint::mul_base(&self.tweak());
         CompressedEdwardsY(self.inner).decompress().is_some_and(|inner| commitment(inner).compress().0 == identity.0)
     }
 }
 
+/// Creates the committing identity of a seed. It shares no secret with [`Identity::from_seed`] of the same seed.
+#[must_use]
+pub fn committing_identity(seed: &[u8; 32]) -> Identity {
+    CommittingKey::expand(seed, MlDsaKey::hedged)
+}
+
+/// Like [`committing_identity`], but its vouchers draw no randomness. For the simulator and for test vectors.
+#[must_use]
+pub fn reproducible_identity(seed: &[u8; 32]) -> Identity {
+    CommittingKey::expand(seed, MlDsaKey::deterministic)
+}
+
+/// What an attacker who breaks the curve has of an identity: its scalar, and nothing else of its seed. The signatures
+/// of the result verify under the victim's public key. Its vouchers are made with another ML-DSA key, and do not.
+/// For tests and the simulator.
+#[must_use]
+pub fn forging_identity(victim: &Identity) -> Identity {
+    let scalar = match &victim.0 {
+        Secret::Plain(key) => key.to_scalar(),
+        Secret::Committing(key) => key.scalar(),
+    };
+    let seed = Zeroizing::new(*victim.public().as_bytes());
+    let ml_dsa = MlDsaKey::deterministic(&seed);
+    let opening = Opening { inner: *seed, ml_dsa: ml_dsa.public() };
+    CommittingKey::assemble(seed, ExpandedSecretKey { scalar, hash_prefix: [0; 32] }, ml_dsa, opening)
+}
+
+/// A signature that its identity is known to have made, which is more than that it verifies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct OwnSignature {
+    pub(super) signer: PublicKey,
+    pub(super) signature: Signature,
+}
+
+impl OwnSignature {
+    /// The identity that made it.
+    #[must_use]
+    pub const fn signer(&self) -> PublicKey {
+        self.signer
+    }
+}
+
 /// The secrets of a committing identity. Whoever breaks the curve learns the scalar, and nothing else.
-pub(super) struct CommittingKey {
+pub struct CommittingKey {
     seed: Zeroizing<[u8; 32]>,
     curve: ExpandedSecretKey,
     public: VerifyingKey,
-    ml_dsa: ExpandedSigningKey<MlDsa44>,
-    pub(super) opening: Opening,
+    pub(super) ml_dsa: MlDsaKey,
+    opening: Opening,
+    /// The latest signatures that need a voucher, oldest first.
+    made: Mutex<VecDeque<Signature>>,
 }
+impl_fmt!(Debug for CommittingKey, |this| "CommittingKey({}, secret not shown)", this.public());
 
 impl CommittingKey {
-    pub(super) fn from_seed(seed: &[u8; 32]) -> Box<Self> {
-        let ml_dsa = ExpandedSigningKey::<MlDsa44>::from_seed((&*derive("symbolon/identity/ml-dsa/v1", seed)).into());
+    fn expand(seed: &[u8; 32], expand_ml_dsa: fn(&[u8; 32]) -> MlDsaKey) -> Identity {
+        let ml_dsa = expand_ml_dsa(&derive("symbolon/identity/ml-dsa/v1", seed));
         let inner =
             Zeroizing::new(Scalar::from_bytes_mod_order_wide(&wide_hash("symbolon/identity/scalar/v1", &[seed])));
-        let opening = Opening {
-            inner: EdwardsPoint::mul_base(&inner).compress().0,
-            ml_dsa: ml_dsa.verifying_key().encode().into(),
-        };
+        let opening = Opening { inner: EdwardsPoint::mul_base(&inner).compress().0, ml_dsa: ml_dsa.public() };
         let prefix = derive("symbolon/identity/nonce/v1", seed);
         let curve = ExpandedSecretKey { scalar: *inner + opening.tweak(), hash_prefix: *prefix };
-        Box::new(Self { seed: Zeroizing::new(*seed), public: VerifyingKey::from(&curve), curve, ml_dsa, opening })
+        Self::assemble(Zeroizing::new(*seed), curve, ml_dsa, opening)
+    }
+
+    fn assemble(seed: Zeroizing<[u8; 32]>, curve: ExpandedSecretKey, ml_dsa: MlDsaKey, opening: Opening) -> Identity {
+        let key = Self { seed, public: VerifyingKey::from(&curve), curve, ml_dsa, opening, made: Mutex::default() };
+        Identity(Secret::Committing(Arc::new(key)))
+    }
+
+    /// The secrets of an identity, if it is committing.
+    #[must_use]
+    pub const fn of(identity: &Identity) -> Option<&Arc<Self>> {
+        match &identity.0 {
+            Secret::Plain(_) => None,
+            Secret::Committing(key) => Some(key),
+        }
     }
 
     pub(super) fn seed(&self) -> &[u8; 32] {
         &self.seed
     }
 
-    pub(super) fn public(&self) -> PublicKey {
+    /// The Ed25519 public key.
+    #[must_use]
+    pub fn public(&self) -> PublicKey {
         PublicKey(self.public.to_bytes())
     }
 
+    /// The keys that the public key commits to.
+    #[must_use]
+    pub const fn opening(&self) -> &Opening {
+        &self.opening
+    }
+
+    /// The discrete logarithm of the public key.
+    pub(super) const fn scalar(&self) -> Scalar {
+        self.curve.scalar
+    }
+
     /// Signs as RFC 8032 does after its first step.
-    pub(super) fn sign(&self, message: &[u8]) -> Signature {
+    pub(super) fn sign_raw(&self, message: &[u8]) -> Signature {
         Signature(raw_sign::<Sha512>(&self.curve, message, &self.public).to_bytes())
     }
 
-    /// Signs with ML-DSA and an empty context, hedged as FIPS 204 recommends.
-    pub(super) fn sign_ml_dsa(
-        &self,
-        message: &[u8],
-        rng: &mut (impl RngCore + CryptoRng),
-    ) -> [u8; ML_DSA_SIGNATURE_BYTES] {
-        let mut random = Zeroizing::new([0; 32]);
-        rng.fill_bytes(&mut *random);
-        // FIPS 204, algorithm 2: a zero byte and the length of the context precede the message.
-        self.ml_dsa.sign_internal(&[&[0, 0], message], (&*random).into()).encode().into()
+    /// Signs for a domain, and remembers the signature if it will need a voucher.
+    pub(super) fn sign_tagged(&self, tag: &str, cluster: &ClusterId, payload: &[u8]) -> Signature {
+        let signature = self.sign_raw(&tagged_preimage(tag, cluster, payload));
+        if protection_of(tag) == Some(Protection::Vouched) {
+            let mut made = lock(&self.made);
+            if made.len() == REMEMBERED {
+                made.pop_front();
+            }
+            made.push_back(signature);
+        }
+        signature
+    }
+
+    /// Signs the content of a TLS 1.3 `CertificateVerify` or of an X.509 certificate. `None` for anything else, which
+    /// could be the preimage of a statement.
+    #[must_use]
+    pub fn sign_for_tls(&self, message: &[u8]) -> Option<Signature> {
+        const DER_SEQUENCE: u8 = 0x30;
+        matches!(message.first(), Some(&(b' ' | DER_SEQUENCE))).then(|| self.sign_raw(message))
+    }
+
+    /// Finds a signature among those that this identity has made lately. A forgery is never among them.
+    #[must_use]
+    pub fn recall(&self, signature: &Signature) -> Option<OwnSignature> {
+        lock(&self.made).iter().rev().any(|made| made == signature).then(|| self.own(*signature))
+    }
+
+    /// Like [`Self::recall`], and forgets the signature, so that a busy signer does not crowd out its others.
+    #[must_use]
+    pub fn claim(&self, signature: &Signature) -> Option<OwnSignature> {
+        let mut made = lock(&self.made);
+        let index = made.iter().rposition(|made| made == signature)?;
+        made.remove(index).map(|signature| self.own(signature))
+    }
+
+    /// Signs for a domain, for a caller that vouches for the signature itself.
+    pub(crate) fn sign_own(&self, tag: &str, cluster: &ClusterId, payload: &[u8]) -> (Signature, OwnSignature) {
+        let signature = self.sign_raw(&tagged_preimage(tag, cluster, payload));
+        (signature, self.own(signature))
+    }
+
+    fn own(&self, signature: Signature) -> OwnSignature {
+        OwnSignature { signer: self.public(), signature }
     }
 }

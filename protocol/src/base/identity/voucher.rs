@@ -6,56 +6,62 @@ mod tests;
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::{Arc, OnceLock};
 
-use ml_dsa::MlDsa44;
-use rand_core::{CryptoRng, RngCore};
-use subtle::ConstantTimeEq as _;
-use zeroize::Zeroizing;
-
-use super::committing::{CommittingKey, ML_DSA_SIGNATURE_BYTES, Opening};
-use super::{Identity, PublicKey, Secret, Signature, tagged_preimage};
+use super::committing::{CommittingKey, Opening, OwnSignature};
+use super::ml_dsa::{self, SIGNATURE_BYTES};
+use super::{PublicKey, Signature, tagged_hash, tagged_preimage};
+use crate::base::error::{Detail, ErrorCode, Refusal};
 use crate::base::id::ClusterId;
-use crate::base::wire::{Wire as _, joined};
+use crate::base::memo::Memo;
+use crate::base::wire::{Reader, Wire, WireError, Writer, decode, encode, joined};
 
 const TAG: &str = "symbolon/voucher/v1";
 /// The most signatures in one voucher.
-const SIGNATURES: usize = 128;
+pub const VOUCHER_SIGNATURES: usize = 128;
+/// The detail of a refusal which says that a signature lacks its voucher.
+const UNVOUCHED: &str = "unvouched";
 
-/// Creates the committing identity of a seed. It shares no secret with [`Identity::from_seed`] of the same seed.
-#[must_use]
-pub fn committing_identity(seed: &[u8; 32]) -> Identity {
-    Identity(Secret::Committing(CommittingKey::from_seed(seed)))
-}
+/// Recently verified vouchers. One may come with many requests, and again in the log.
+static VERIFIED: Memo<(), 4_096> = Memo::new();
 
-/// A signature, with what it signs.
-#[derive(Debug, Clone, Copy)]
-pub struct Statement<'a> {
-    /// The tag of the signature's domain.
-    pub tag: &'static str,
-    /// The signed payload.
-    pub payload: &'a [u8],
+/// A signature, with the identity in whose name it is made.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Signed {
+    /// The identity that must vouch for the signature.
+    pub signer: PublicKey,
     /// The signature.
     pub signature: Signature,
 }
 
-impl Statement<'_> {
-    /// Whether `key` has made the signature, which is more than that it verifies: a forger who has the scalar cannot
-    /// compute the nonce. The comparison takes constant time, because it would otherwise reveal the right signature.
-    fn was_signed_by(&self, key: &CommittingKey, cluster: &ClusterId) -> bool {
-        let own = Zeroizing::new(key.sign(&tagged_preimage(self.tag, cluster, self.payload)).0);
-        own.ct_eq(&self.signature.0).into()
+impl Signed {
+    /// The refusal of a message that has this signature, and no valid voucher for it.
+    #[must_use]
+    pub fn unvouched(&self) -> Refusal {
+        unvouched(format!("this cluster is strict, and a signature of identity {} has no valid voucher", self.signer))
     }
+}
+
+/// The refusal of a message for its vouchers.
+pub(crate) fn unvouched(message: impl Into<String>) -> Refusal {
+    Refusal::new(ErrorCode::BadSignature, message).with(UNVOUCHED, Detail::Number(1))
+}
+
+/// Whether a message was refused for its vouchers.
+#[must_use]
+pub fn is_unvouched(refusal: &Refusal) -> bool {
+    refusal.details.contains_key(UNVOUCHED)
 }
 
 /// Why a voucher cannot be made, or does not count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VoucherError {
-    /// The identity commits to no ML-DSA key.
-    NotCommitting,
-    /// The identity has not made one of the signatures.
+    /// The identity has not made one of the signatures, or no longer remembers it.
     ForeignSignature,
     /// There is no signature, or there are too many.
     SignatureCount,
+    /// The library failed to sign.
+    Library,
     /// The voucher's keys are not those that the identity commits to.
     OtherIdentity,
     /// The ML-DSA signature is not valid for this cluster and these signatures.
@@ -65,9 +71,9 @@ pub enum VoucherError {
 impl fmt::Display for VoucherError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NotCommitting => f.write_str("the identity has no ML-DSA key"),
-            Self::ForeignSignature => f.write_str("an identity vouches only for signatures that it has made"),
-            Self::SignatureCount => write!(f, "a voucher covers 1 to {SIGNATURES} signatures"),
+            Self::ForeignSignature => f.write_str("an identity vouches only for signatures that it has just made"),
+            Self::SignatureCount => write!(f, "a voucher covers 1 to {VOUCHER_SIGNATURES} signatures"),
+            Self::Library => f.write_str("the ML-DSA library failed to sign"),
             Self::OtherIdentity => f.write_str("the voucher belongs to another identity"),
             Self::Invalid => f.write_str("the voucher's ML-DSA signature is not valid"),
         }
@@ -76,53 +82,99 @@ impl fmt::Display for VoucherError {
 
 impl std::error::Error for VoucherError {}
 
+impl From<VoucherError> for Refusal {
+    fn from(error: VoucherError) -> Self {
+        Self::new(ErrorCode::Internal, format!("cannot make a voucher: {error}"))
+    }
+}
+
 /// Some of an identity's Ed25519 signatures, signed with the ML-DSA key that its public key commits to.
-#[derive(Clone, PartialEq, Eq)]
 pub struct Voucher {
     opening: Opening,
     signatures: BTreeSet<Signature>,
-    ml_dsa_signature: [u8; ML_DSA_SIGNATURE_BYTES],
+    ml_dsa_signature: [u8; SIGNATURE_BYTES],
+    /// The identity and cluster for which it has been found valid. It is not encoded.
+    valid_for: OnceLock<(PublicKey, ClusterId)>,
 }
-crate::wire_struct!(Voucher { opening, signatures, ml_dsa_signature });
 impl_fmt!(Debug for Voucher, |this| "Voucher({} signatures)", this.signatures.len());
 
+impl Wire for Voucher {
+    fn put(&self, w: &mut Writer) {
+        self.opening.put(w);
+        self.signatures.put(w);
+        self.ml_dsa_signature.put(w);
+    }
+    fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
+        Ok(Self {
+            opening: Wire::take(r)?,
+            signatures: Wire::take(r)?,
+            ml_dsa_signature: Wire::take(r)?,
+            valid_for: OnceLock::new(),
+        })
+    }
+}
+
+impl PartialEq for Voucher {
+    fn eq(&self, other: &Self) -> bool {
+        self.ml_dsa_signature == other.ml_dsa_signature
+            && self.signatures == other.signatures
+            && self.opening == other.opening
+    }
+}
+
+impl Eq for Voucher {}
+
 impl Voucher {
-    /// Vouches for statements that `identity` has signed, now or earlier.
+    /// Vouches for signatures of `key`.
     ///
     /// # Errors
-    /// [`VoucherError::ForeignSignature`] if it has not made one of the signatures, even if that verifies;
-    /// [`VoucherError::NotCommitting`] and [`VoucherError::SignatureCount`].
-    pub fn new(
-        identity: &Identity,
-        cluster: &ClusterId,
-        statements: &[Statement<'_>],
-        rng: &mut (impl RngCore + CryptoRng),
-    ) -> Result<Self, VoucherError> {
-        let Secret::Committing(key) = &identity.0 else { return Err(VoucherError::NotCommitting) };
-        let signatures = statements.iter().map(|statement| statement.signature).collect();
-        let message = message(&key.public(), cluster, &signatures)?;
-        if !statements.iter().all(|statement| statement.was_signed_by(key, cluster)) {
+    /// [`VoucherError::ForeignSignature`] if one is another identity's, [`VoucherError::SignatureCount`] and
+    /// [`VoucherError::Library`].
+    pub fn new(key: &CommittingKey, cluster: &ClusterId, own: &[OwnSignature]) -> Result<Arc<Self>, VoucherError> {
+        let identity = key.public();
+        if own.iter().any(|own| own.signer != identity) {
             return Err(VoucherError::ForeignSignature);
         }
-        Ok(Self { opening: key.opening.clone(), ml_dsa_signature: key.sign_ml_dsa(&message, rng), signatures })
+        let signatures = own.iter().map(|own| own.signature).collect();
+        let message = message(&identity, cluster, &signatures)?;
+        let ml_dsa_signature = key.ml_dsa.sign(&message).ok_or(VoucherError::Library)?;
+        let valid_for = OnceLock::from((identity, *cluster));
+        Ok(Arc::new(Self { opening: key.opening().clone(), signatures, ml_dsa_signature, valid_for }))
     }
 
-    /// Checks the voucher, and returns the signatures that `identity` vouches for. Each must still be verified against
-    /// its statement.
+    /// The signatures that the voucher lists, whether or not it is valid.
+    #[must_use]
+    pub const fn signatures(&self) -> &BTreeSet<Signature> {
+        &self.signatures
+    }
+
+    /// Checks that `identity` has made the voucher. Each signature must still be verified against its statement.
     ///
     /// # Errors
     /// [`VoucherError::OtherIdentity`], [`VoucherError::SignatureCount`] and [`VoucherError::Invalid`].
-    pub fn verify(&self, identity: &PublicKey, cluster: &ClusterId) -> Result<&BTreeSet<Signature>, VoucherError> {
+    pub fn verify(&self, identity: &PublicKey, cluster: &ClusterId) -> Result<(), VoucherError> {
+        if self.valid_for.get() == Some(&(*identity, *cluster)) {
+            return Ok(());
+        }
+        let id = tagged_hash(TAG, &joined!(identity, cluster, self));
+        let mut result = Ok(());
+        VERIFIED.get_or_compute(id.as_bytes(), || {
+            result = self.verify_anew(identity, cluster);
+            result.ok()
+        });
+        if result.is_ok() {
+            self.valid_for.get_or_init(|| (*identity, *cluster));
+        }
+        result
+    }
+
+    fn verify_anew(&self, identity: &PublicKey, cluster: &ClusterId) -> Result<(), VoucherError> {
         let message = message(identity, cluster, &self.signatures)?;
         if !self.opening.opens(identity) {
             return Err(VoucherError::OtherIdentity);
         }
-        let key = ml_dsa::VerifyingKey::<MlDsa44>::decode((&self.opening.ml_dsa).into());
-        let signature = ml_dsa::Signature::try_from(self.ml_dsa_signature.as_slice());
-        match signature {
-            Ok(signature) if key.verify_with_context(&message, &[], &signature) => Ok(&self.signatures),
-            Ok(_) | Err(_) => Err(VoucherError::Invalid),
-        }
+        let is_valid = ml_dsa::verifies(&self.opening.ml_dsa, &message, &self.ml_dsa_signature);
+        if is_valid { Ok(()) } else { Err(VoucherError::Invalid) }
     }
 }
 
@@ -132,8 +184,87 @@ fn message(
     cluster: &ClusterId,
     signatures: &BTreeSet<Signature>,
 ) -> Result<Vec<u8>, VoucherError> {
-    if !(1..=SIGNATURES).contains(&signatures.len()) {
+    if !(1..=VOUCHER_SIGNATURES).contains(&signatures.len()) {
         return Err(VoucherError::SignatureCount);
     }
     Ok(tagged_preimage(TAG, cluster, &joined!(identity, signatures)))
+}
+
+/// The vouchers that travel beside a message. Each is verified when a signature needs it. Cheap to clone.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Vouchers(Vec<Arc<Voucher>>);
+wire_newtype!(Vouchers, |vouchers: Vec<Arc<Voucher>>| Ok(Self(vouchers)));
+
+impl Vouchers {
+    /// Decodes a field of a client's call or of its reply, which is empty if there are none.
+    ///
+    /// # Errors
+    /// [`WireError`] if it is malformed.
+    pub fn from_field(bytes: &[u8]) -> Result<Self, WireError> {
+        if bytes.is_empty() { Ok(Self::default()) } else { decode(bytes) }
+    }
+
+    /// The inverse of [`Self::from_field`].
+    #[must_use]
+    pub fn to_field(&self) -> Vec<u8> {
+        if self.is_empty() { Vec::new() } else { encode(self) }
+    }
+
+    /// Whether there are none.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The vouchers, in their order.
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<Voucher>> {
+        self.0.iter()
+    }
+
+    /// Appends a voucher, unless it is listed already.
+    pub fn add(&mut self, voucher: &Arc<Voucher>) {
+        if !self.0.contains(voucher) {
+            self.0.push(Arc::clone(voucher));
+        }
+    }
+
+    /// Appends those that are not listed yet.
+    pub fn merge(&mut self, others: &Self) {
+        others.iter().for_each(|voucher| self.add(voucher));
+    }
+
+    /// The valid voucher for a signature. Only the first that lists it is tried, which bounds the work.
+    #[must_use]
+    pub fn find(&self, cluster: &ClusterId, Signed { signer, signature }: &Signed) -> Option<&Arc<Voucher>> {
+        let first = self.0.iter().find(|voucher| voucher.signatures.contains(signature))?;
+        first.verify(signer, cluster).is_ok().then_some(first)
+    }
+
+    /// Whether a signature is vouched for.
+    #[must_use]
+    pub fn cover(&self, cluster: &ClusterId, signer: PublicKey, signature: Signature) -> bool {
+        self.find(cluster, &Signed { signer, signature }).is_some()
+    }
+
+    /// The valid vouchers for these signatures, in the order of their first use.
+    ///
+    /// # Errors
+    /// `bad_signature` if one has none.
+    pub fn select(&self, cluster: &ClusterId, signatures: &[Signed]) -> Result<Self, Refusal> {
+        signatures.iter().map(|signed| self.find(cluster, signed).ok_or_else(|| signed.unvouched())).collect()
+    }
+}
+
+impl<'a> FromIterator<&'a Arc<Voucher>> for Vouchers {
+    fn from_iter<I: IntoIterator<Item = &'a Arc<Voucher>>>(vouchers: I) -> Self {
+        let mut all = Self::default();
+        vouchers.into_iter().for_each(|voucher| all.add(voucher));
+        all
+    }
+}
+
+impl From<Arc<Voucher>> for Vouchers {
+    fn from(voucher: Arc<Voucher>) -> Self {
+        Self(vec![voucher])
+    }
 }

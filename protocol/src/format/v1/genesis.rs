@@ -6,6 +6,8 @@ use crate::base::id::{ClusterId, Name, NodeId, StoreId};
 use crate::base::identity::{Domain, PublicKey, Signature, tagged_hash};
 use crate::base::limits;
 use crate::base::wire::{Wire, WireError, Writer, decode, encode};
+use crate::format::v5::enrolment::parse_enrolment;
+use crate::format::v5::strictness::Strictness;
 use crate::format::{FIRST_STATE_VERSION, STATE_VERSION};
 
 /// A node's role in Raft.
@@ -71,14 +73,7 @@ impl Enrolment {
     /// # Errors
     /// [`WireError`] when the line is damaged or was not signed by the key in it.
     pub fn parse(line: &str) -> Result<Self, WireError> {
-        let hex =
-            line.trim().strip_prefix(ENROLMENT_PREFIX).ok_or(WireError::Invalid("the start of an enrolment line"))?;
-        let enrolment: Self = decode(&hex::decode(hex).map_err(|_| WireError::Invalid("an enrolment line"))?)?;
-        let payload = Self::payload(&enrolment.member, enrolment.store);
-        if !enrolment.member.key.verifies(Domain::Enrolment, &NO_CLUSTER, &payload, &enrolment.signature) {
-            return Err(WireError::Invalid("the self-signature of an enrolment line"));
-        }
-        Ok(enrolment)
+        parse_enrolment(line).map(|(enrolment, _)| enrolment)
     }
     /// Formats the enrolment line.
     #[must_use]
@@ -87,7 +82,7 @@ impl Enrolment {
     }
 }
 
-const ENROLMENT_PREFIX: &str = "symbolon-node:";
+pub(crate) const ENROLMENT_PREFIX: &str = "symbolon-node:";
 
 /// The founding document of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -262,7 +257,7 @@ impl StartCertificate {
         if signed != genesis.voters() || self.answers.len() != signed.len() {
             return Err(WireError::Invalid("a start certificate: it must hold exactly the voters of genesis"));
         }
-        let mut versions = (FIRST_STATE_VERSION..=STATE_VERSION).rev();
+        let mut versions = (Strictness::of(genesis).first_state_version()..=STATE_VERSION).rev();
         let agreed =
             versions.find(|version| self.answers.iter().all(|answer| answer.verifies(genesis, &cluster, *version)));
         agreed.ok_or(WireError::Invalid("a signature in a start certificate"))

@@ -1,3 +1,5 @@
 //! Formats that state version 5 adds.
 
 pub(crate) mod certificate;
+pub(crate) mod enrolment;
+pub(crate) mod strictness;

@@ -17,6 +17,7 @@ mod scope;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
 mod tests;
+pub(crate) mod vouched;
 mod withdrawn;
 
 pub use self::barrier::{Barrier, Progress};

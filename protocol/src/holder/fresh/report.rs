@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::position::SignedPosition;
+use super::vouched::check_began;
 use crate::base::collect::CollectMap as _;
 use crate::base::id::{ClusterId, Digest, KeyId, KeyVersion, NodeId};
 use crate::base::table::{OrderedWrites, StoreFault, Tables, read};
@@ -10,6 +11,7 @@ use crate::base::wire::{Bytes, decode, encode};
 use crate::command::entry::{Entry, LogEntry, Payload};
 use crate::command::membership::{Endorsement, Followed, endorsers};
 use crate::command::request::{Action, AsCommand as _, Command, SignedRequest, VerifiedRequest};
+use crate::command::vouched::VouchedEntry;
 use crate::crypto::merkle::Leaf;
 use crate::format::schema::replicated as schema;
 use crate::format::v1::outcome::Outcome;
@@ -58,7 +60,7 @@ crate::wire_struct!(Place { time_ms, writes, paths });
 
 impl Place {
     /// Whether the history of a position has this leaf at `index`.
-    fn proves(&self, leaf: &Digest, index: u64, signed: &SignedPosition) -> bool {
+    pub(super) fn proves(&self, leaf: &Digest, index: u64, signed: &SignedPosition) -> bool {
         let applied = signed.position.applied;
         let path = self.paths.get(&applied).zip(applied.checked_add(1));
         path.is_some_and(|(path, size)| history::includes(leaf, index, size, path, &signed.position.head))
@@ -120,7 +122,8 @@ impl Placed {
             Outcome::MembershipChanged { version, .. } => hash_of_change(writes, *version)?,
             _ => return None,
         };
-        let Entry { time_ms, payload: Payload::Request(request) } = decode(entry).ok()? else { return None };
+        let decoded = decode::<VouchedEntry>(entry).ok()?.entry;
+        let Entry { time_ms, payload: Payload::Request(request) } = decoded else { return None };
         let verified = request.verify_command(cluster).ok()?;
         if !outcome.needs_barrier(&verified.body().action) {
             return None;
@@ -386,14 +389,11 @@ impl Report {
     /// # Errors
     /// A description of the failure, phrased to follow "a report of a barrier".
     pub fn check_began(&self, request: &SignedRequest, outcome: &Outcome, index: u64) -> Result<(), String> {
-        if self.positions.is_empty() {
-            return Ok(());
-        }
-        self.check_leaf(&Claim::Request(request, outcome, index), self.began.as_ref())
+        check_began(self, &Claim::Request(request, outcome, index))
     }
 
     /// Checks that the entry is in the history of every signer. A position in another history confirms nothing.
-    fn check_leaf(&self, claim: &Claim<'_>, place: Option<&Place>) -> Result<(), String> {
+    pub(super) fn check_leaf(&self, claim: &Claim<'_>, place: Option<&Place>) -> Result<(), String> {
         let place = place.ok_or("without an inclusion proof")?;
         let leaf = claim.leaf(place).hash();
         if self.positions.iter().all(|signed| place.proves(&leaf, claim.index(), signed)) {

@@ -77,7 +77,7 @@ impl Table {
             Self::ADMINISTRATORS | Self::OPERATORS | Self::SCHEDULES | Self::DESTRUCTIONS => Dropped(BecomesSteps),
 
             Self::FORMER_IDENTITIES | Self::PROPOSALS | Self::CONSENTS | Self::ACCESS_PIECES => Dropped(OnlyAllows),
-            Self::RSA_JOBS => Dropped(OfOldCluster),
+            Self::RSA_JOBS | Self::LINK_VOUCHERS | Self::PROPOSAL_VOUCHERS => Dropped(OfOldCluster),
             Self::APPROVED_REPLACEMENTS => Dropped(OnlyAllows),
             // No session is restored, so neither is what ends one.
             Self::SESSIONS | Self::PRINCIPALS | Self::LINEAGES | Self::ENDED_SESSIONS => Dropped(OnlyAllows),

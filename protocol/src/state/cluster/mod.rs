@@ -4,4 +4,5 @@ pub mod clock;
 pub mod links;
 pub mod members;
 pub(crate) mod settings;
+pub(crate) mod strict;
 pub(crate) mod upgrade;

@@ -18,6 +18,7 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::genesis::{Enrolment, MemberRole};
 use symbolon_protocol::id::{Digest, NodeId};
 use symbolon_protocol::internal::approval::ApprovalCommand;
+use symbolon_protocol::internal::strict::{parse_enrolment, ticket_file};
 use symbolon_protocol::request;
 use symbolon_protocol::state::view::{MemberView, MembersView};
 
@@ -148,7 +149,12 @@ impl Entry {
         let wrong = |error: symbolon_protocol::wire::WireError| {
             Error::new(ErrorCode::InvalidArgument, format!("invalid enrolment line: {error}")).with_hint(HINT)
         };
-        let enrolment = Enrolment::parse(&text).map_err(wrong)?;
+        let (enrolment, of_node) = parse_enrolment(&text).map_err(wrong)?;
+        if context.strictness().is_strict() && !of_node.is_strict() {
+            let message = format!("node `{}` cannot join a strict cluster", enrolment.member.name);
+            let hint = "create it again with `symbolond init --strict`";
+            return Err(Error::new(ErrorCode::InvalidArgument, message).with_hint(hint).into());
+        }
         self.ticket_file(context)?;
         Ok(enrolment)
     }
@@ -163,7 +169,8 @@ impl Entry {
 
     /// Gives the ticket out: to its file, else to standard output. In JSON it stands in the document.
     async fn give_ticket(&self, context: &Context, client: &Client, version: u64) -> Done<String> {
-        let ticket = client.ticket(version).await?.to_file();
+        client.ticket(version).await?;
+        let ticket = ticket_file(&client.trust().followed());
         match self.ticket_file(context)? {
             Some(out) => {
                 out.write(ticket.as_bytes())?;

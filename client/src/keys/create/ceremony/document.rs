@@ -9,6 +9,7 @@ use symbolon_protocol::ceremony::{Anchor, Facts, Record};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::{Name, NodeId};
+use symbolon_protocol::internal::strict::chain_on_curve;
 use symbolon_protocol::membership::{Followed, Link};
 use symbolon_protocol::request::{Action, AsCommand as _};
 use symbolon_protocol::state::ceremonies::Spoken;
@@ -171,7 +172,7 @@ impl CeremonyFile {
     }
 
     fn followed(&self, genesis: &Genesis) -> Result<Followed, String> {
-        let mut followed = Followed::genesis(genesis);
+        let mut followed = chain_on_curve(genesis);
         followed.take_all(self.links.iter().cloned()).map_err(|error| error.to_string())?;
         Ok(followed)
     }

@@ -28,6 +28,7 @@ use crate::keys::create::generation::{CreateOptions, Created, KeyKind, NewKey};
 use crate::transport::call::request::Prepared;
 use crate::transport::client::Client;
 use crate::transport::link::rpc::{ReadPolicies, ShowStatus};
+use crate::trust::Basis;
 use crate::trust::{bad, read};
 
 /// Digits of a check value that people compare, and how many stand together.
@@ -170,7 +171,9 @@ impl Client {
         let Some(certificate) = certificate else {
             return Err(Error::new(ErrorCode::WrongState, format!("{node} shows no certificate of key `{key}` yet")));
         };
-        let certified = self.trust().check_any_certificate(&certificate, &id, key, KeyVersion::FIRST)?;
+        // The cluster compares the check value with its own when it is attested.
+        let certified = self.trust().check_on(Basis::Signatures, &certificate, &id, key, KeyVersion::FIRST)?;
+        self.trust().note_served(&id, KeyVersion::FIRST);
         let request = self.prepare(Action::Status)?;
         let reply = self.ask_at(&link, ShowStatus, &request, self.deadline()).await?.for_display();
         let status: StatusView = read("status", &reply.status)?;

@@ -88,7 +88,7 @@ impl Node {
         };
         let config = tls::client_server_config(&Identity::from_seed(&[number; 32])).unwrap();
         let limits = AcceptLimits { max_connections: 16, max_per_ip: 16, handshake_timeout: PATIENCE };
-        let connections = serve::incoming(listener, config.into(), limits);
+        let connections = serve::incoming(listener, serve::Acceptor::new(config, None), limits);
         let service = SymbolonServer::new(node.clone());
         tokio::spawn(serve::server().add_service(service).serve_with_incoming(connections));
         node
@@ -175,7 +175,7 @@ impl Symbolon for Node {
             return Err(unreadable());
         }
         let key = self.script.key.as_ref().map(encode).unwrap_or_default();
-        Ok(Response::new(KeyReply { index: 3, key: key.into(), time_ms: 4 }))
+        Ok(Response::new(KeyReply { index: 3, key: key.into(), time_ms: 4, ..Default::default() }))
     }
     async fn list_keys(&self, _: Request<Call>) -> Answer<ListKeysReply> {
         Err(Status::unimplemented(""))

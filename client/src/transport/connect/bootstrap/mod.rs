@@ -64,7 +64,7 @@ impl Bootstrap {
     /// `wrong_cluster` if the node belongs to another cluster, `verification_failed` if it sends something else,
     /// `version_unknown` if its release is too old, and any connection error.
     pub async fn fetch(host: &str, cluster: ClusterId, deadline: Duration) -> Result<Self, Error> {
-        let link = Link::to_anybody(host.to_owned())?;
+        let link = Link::to_anybody(host.to_owned(), None)?;
         let fetched = tokio::time::timeout(deadline, Self::ask(&link, cluster)).await.unwrap_or_else(|_| {
             Err(Error::new(ErrorCode::DeadlineExceeded, format!("no answer within {:.1} s", deadline.as_secs_f64())))
         });

@@ -14,7 +14,8 @@ use symbolon_files::input::read_text;
 use symbolon_files::output::{Output, PUBLIC, create_new};
 use symbolon_files::secret::{SecretFile, show_path};
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::identity::{Identity, PublicKey};
+use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::internal::strict::Strictness;
 
 use super::Bootstrap;
 use crate::base::directories::config_file;
@@ -153,7 +154,7 @@ impl Bootstrap {
         }
         let is_new = identity.symlink_metadata().is_err();
         let public_key = if is_new {
-            let new = Identity::generate(&mut OsRng);
+            let new = Strictness::of(&self.genesis).generate(&mut OsRng);
             let hint = "check that you may write there, and remove a .pub file whose identity is gone";
             keyfile::create(&identity, &new).map_err(|error| error.with_hint(hint))?;
             new.public()

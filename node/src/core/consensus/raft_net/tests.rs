@@ -45,7 +45,8 @@ const CLUSTER: ClusterId = ClusterId::from_bytes([7; 32]);
 /// The client of node 1, one of three voters, for node 2. The clock stands still.
 fn client(reply: FixedReply) -> Client {
     let voters = (1..=3).map(|number| (node(number), identity(number).public())).collect();
-    let elections = Arc::new(Elections::new(node(1), CLUSTER, vec![voters], &Arc::new(Clock::new(Still))));
+    let elections =
+        Arc::new(Elections::new(node(1), (CLUSTER, Strictness::Off), vec![voters], &Arc::new(Clock::new(Still))));
     let append = (Duration::from_secs(5), Arc::new(RoundTrips::new(&Timing::default())));
     let network = RaftNetwork::new(node(1), reply, MemoryStore::default(), 3, append, elections);
     RaftPeer { network, target: Some(node(2)) }
@@ -161,11 +162,11 @@ async fn a_vote_without_a_grant_is_rejected() {
     let grants = VoteResponse::<Types>::new(asked, Some(id(5, 9)), true);
     let good = granting(&grants, 6, 1);
     assert!(passed(RaftNetworkV2::<Types>::vote(&mut good.clone(), rpc.clone(), option()).await));
-    assert!(good.network.elections.grants(6).contains_key(&node(2)));
-    assert!(good.network.elections.grants(5).is_empty() && good.network.elections.grants(7).is_empty());
+    assert!(good.network.elections.grants(6).0.contains_key(&node(2)));
+    assert!(good.network.elections.grants(5).0.is_empty() && good.network.elections.grants(7).0.is_empty());
     for mut bad in [peer(&grants), granting(&grants, 5, 1), granting(&grants, 6, 3)] {
         assert!(!passed(RaftNetworkV2::<Types>::vote(&mut bad, rpc.clone(), option()).await));
-        assert!(bad.network.elections.grants(6).is_empty());
+        assert!(bad.network.elections.grants(6).0.is_empty());
     }
 }
 

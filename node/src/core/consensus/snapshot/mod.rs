@@ -15,7 +15,9 @@ use serde::{Deserialize, Serialize};
 use symbolon_protocol::history::Head;
 use symbolon_protocol::id::{Digest, NodeId};
 use symbolon_protocol::identity::Signature;
+use symbolon_protocol::internal::strict::Vouchers;
 use symbolon_protocol::limits;
+use symbolon_protocol::schema::private;
 use symbolon_protocol::schema::replicated as schema;
 use symbolon_protocol::state::{StreamDigest, members, records};
 use symbolon_protocol::table::{StoreFault, Tables};
@@ -249,6 +251,24 @@ impl<S: Store> SnapshotStore<S> {
     /// The verified signatures over a snapshot's head.
     pub(crate) fn signatures(&self, index: u64) -> Result<BTreeMap<NodeId, Signature>, StoreFault> {
         Ok(self.store.read(Column::Snapshot, &signatures_key(index))?.unwrap_or_default())
+    }
+
+    /// In a strict cluster, the vouchers for the last signatures that these voters have added.
+    pub(crate) fn vouchers(&self, voters: impl Iterator<Item = NodeId>) -> Result<Vouchers, StoreFault> {
+        let mut all = Vouchers::default();
+        for voter in voters {
+            all.merge(&self.store.read(Column::Private, &private::head_vouchers(voter))?.unwrap_or_default());
+        }
+        Ok(all)
+    }
+
+    /// Stores the voucher for a signature, before that is added.
+    pub(crate) fn set_vouchers(&self, voter: NodeId, vouchers: &Vouchers) -> Result<(), StoreFault> {
+        if vouchers.is_empty() {
+            Ok(())
+        } else {
+            self.store.put(Column::Private, &private::head_vouchers(voter), vouchers)
+        }
     }
 
     pub(crate) fn has_signatures(&self) -> Result<bool, StoreFault> {

@@ -7,6 +7,8 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::history::{self, Head};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::identity::{Domain, Signature};
+use symbolon_protocol::internal::strict::{Signed, Vouchers, wrap};
+use symbolon_protocol::limits;
 use symbolon_protocol::peer::{RaftAnswer, WorkAnswer, WorkCall};
 use symbolon_protocol::table::{StoreFault, Tables};
 use symbolon_protocol::wire::{Bytes, encode};
@@ -73,6 +75,7 @@ impl<P: Platform> SnapshotTransfer<P> {
         (from, vote, snapshot): (NodeId, RaftVote, Snapshot),
         head: Head,
         signatures: &[(NodeId, Signature)],
+        vouchers: &Vouchers,
     ) -> Result<RaftAnswer, Refusal> {
         if head.membership > self.members.current().version {
             let message = "the snapshot is of a membership that this node does not know";
@@ -80,7 +83,14 @@ impl<P: Platform> SnapshotTransfer<P> {
         }
         let voters = self.members.snapshot_voters().or_stop(&self.cx)?;
         let equivocators = self.lease.equivocators();
-        let signatures: Vec<_> = signatures.iter().filter(|(node, _)| !equivocators.contains(node)).copied().collect();
+        let mut signatures =
+            Vec::from_iter(signatures.iter().filter(|(node, _)| !equivocators.contains(node)).copied());
+        if self.cx.vouchers.is_strict() {
+            signatures.truncate(limits::MEMBERS);
+            signatures.retain(|(node, signature)| {
+                voters.get(node).is_some_and(|key| vouchers.cover(&self.cx.cluster, *key, *signature))
+            });
+        }
         let offer = (from, vote, snapshot);
         let now_ms = self.cx.now_ms();
         let incoming = Incoming::begin((&self.cx.cluster, &voters), offer, head, &signatures, now_ms)?;
@@ -137,6 +147,9 @@ impl<P: Platform> SnapshotTransfer<P> {
     pub(crate) fn sign_head(&self, head: &Head) -> Result<(), StoreFault> {
         if self.members.is_voter(self.cx.me) {
             let signature = self.cx.identity.sign(Domain::Head, &self.cx.cluster, &encode(head));
+            // Without its voucher the signature is left out, and made again in the next round of maintenance.
+            let Ok(vouchers) = self.cx.vouchers.vouch(&signature) else { return Ok(()) };
+            self.store.set_vouchers(self.cx.me, &vouchers)?;
             self.store.add_signature(head.index, self.cx.me, signature)?;
             self.cx.wake.notify_one();
         }
@@ -149,20 +162,29 @@ impl<P: Platform> SnapshotTransfer<P> {
         from: NodeId,
         head: &Head,
         signature: Signature,
+        offered: &Vouchers,
     ) -> Result<Option<Signature>, Refusal> {
         let current = self.store.current().or_refuse(ErrorCode::StorageFailed)?;
         let own = current.and_then(|c| c.head().ok()).filter(|own| own.index == head.index);
         let Some(own) = own else { return Ok(None) };
         let key = self.members.key_of(from).filter(|_| self.is_trusted_voter(from));
-        if !key.is_some_and(|key| key.verifies(Domain::Head, &self.cx.cluster, &encode(head), &signature)) {
+        let Some(signer) = key.filter(|key| key.verifies(Domain::Head, &self.cx.cluster, &encode(head), &signature))
+        else {
             return Err(misbehaved("the snapshot head lacks a valid signature from a trusted voter"));
-        }
+        };
+        let vouchers = self.cx.vouchers.accept(&[Signed { signer, signature }], offered)?;
         if own != *head {
             tracing::error!(peer = %from, index = head.index, "fork detected: peer is on another history at the same index");
             return Ok(None);
         }
+        self.store.set_vouchers(from, &vouchers).or_stop(&self.cx)?;
         self.store.add_signature(head.index, from, signature).or_stop(&self.cx)?;
         Ok(self.store.signatures(head.index).or_stop(&self.cx)?.get(&self.cx.me).copied())
+    }
+
+    /// In a strict cluster, the voucher for this node's signature on the head of its snapshot.
+    pub(crate) fn own_vouchers(&self) -> Result<Vouchers, Refusal> {
+        self.store.vouchers(std::iter::once(self.cx.me)).or_stop(&self.cx)
     }
 
     /// Collects the missing voters' signatures over the current snapshot.
@@ -174,12 +196,13 @@ impl<P: Platform> SnapshotTransfer<P> {
             // The node crashed between building the snapshot and signing it.
             return self.sign_head(&head).or_stop(&self.cx);
         };
+        let vouchers = self.own_vouchers()?;
         let missing = |node: &NodeId| !known.contains_key(node) && self.is_trusted_voter(*node);
         for node in self.members.others().into_iter().filter(missing) {
-            let call = WorkCall::Checkpoint { head, signature: own };
-            let answer = self.peers.call(node, &call, self.cx.timing.call).await;
-            if let Ok(WorkAnswer::Checkpoint(Some(signature))) = answer
-                && let Err(refusal) = self.accept_signature(node, &head, signature)
+            let call = wrap(encode(&WorkCall::Checkpoint { head, signature: own }), &vouchers);
+            let answer = self.peers.exchange(node, call, self.cx.timing.call).await;
+            if let Ok((WorkAnswer::Checkpoint(Some(signature)), offered)) = answer
+                && let Err(refusal) = self.accept_signature(node, &head, signature, &offered)
             {
                 tracing::warn!(peer = %node, %refusal, "rejected snapshot signature from peer");
             }

@@ -22,10 +22,10 @@ use symbolon_protocol::evaluate::{Call, Progress, Request};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::internal::CollectMap as _;
 use symbolon_protocol::internal::envelope::{Claim, HolderAnswer, HolderCall, Offer, Prover, Reply, Tally};
+use symbolon_protocol::internal::strict::{Vouchers, identity_of};
 use symbolon_protocol::peer::PeerCall;
 use symbolon_protocol::release::{Caller, UseRequest as _};
 use symbolon_protocol::request::SignedRequest;
-use symbolon_protocol::wire::encode;
 
 use super::{Attempt, Delivery, Evaluations, Job, stalled};
 use crate::core::holder::CATCH_UP;
@@ -225,12 +225,25 @@ impl<P: Platform> Evaluations<P> {
         }
         let calls = evaluations.into_iter().map(|(_, call)| call).collect();
         let asked = P::now();
-        let call = encode(&PeerCall::Envelope(HolderCall { offer: Arc::clone(offer), calls }));
-        let answer = self.peers.call_encoded(node, call, ROUND).await.ok();
+        let call = PeerCall::Envelope(HolderCall { offer: Arc::clone(offer), calls });
+        let answer = self.peers.call_peer(node, call, ROUND).await.ok();
+        let answer = answer.and_then(|(answer, vouchers)| self.with_voucher(node, answer, &vouchers));
         if matches!(answer, Some(HolderAnswer::Decided { reply: Some(_), .. })) {
             self.shared.record_latency(node, asked.elapsed());
         }
         (node, indexes, answer)
+    }
+
+    /// Puts the voucher for a holder's agreement into its reply. In a strict cluster, a reply without one counts as no
+    /// answer.
+    fn with_voucher(&self, holder: NodeId, mut answer: HolderAnswer, offered: &Vouchers) -> Option<HolderAnswer> {
+        if self.cx.vouchers.is_strict()
+            && let HolderAnswer::Decided { reply: Some(reply), .. } = &mut answer
+        {
+            let identity = identity_of(&self.cx.tables, holder).ok()??;
+            reply.vouchers = offered.select(&self.cx.cluster, &[reply.agreement.signed_by(identity)]).ok()?;
+        }
+        Some(answer)
     }
 }
 

@@ -23,7 +23,7 @@ use symbolon_protocol::peer::PeerCall;
 use symbolon_protocol::release::Caller;
 use symbolon_protocol::request::{SignedRequest, VerifiedRequest};
 use symbolon_protocol::suite::{TaprootTweak, VerifyingKey};
-use symbolon_protocol::wire::{Bytes, encode};
+use symbolon_protocol::wire::Bytes;
 
 use super::recent::{FAILURE_MS, RecentSets};
 use super::signer::MultipartySigner;
@@ -271,7 +271,7 @@ impl<P: Platform> MultipartyCoordinator<P> {
                     Some(self.signer.perform(job.caller.clone(), call).await.unwrap_or_else(Answer::Refused)),
                 );
             }
-            (node, self.peers.call_encoded(node, encode(&PeerCall::Multiparty(call)), timeout).await.ok())
+            (node, self.peers.call_peer(node, PeerCall::Multiparty(call), timeout).await.ok().map(|(answer, _)| answer))
         };
         nodes.iter().map(|node| ask(*node, Arc::clone(&call))).collect()
     }

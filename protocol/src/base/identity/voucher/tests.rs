@@ -3,15 +3,11 @@
 
 use curve25519_dalek::Scalar;
 use curve25519_dalek::edwards::EdwardsPoint;
-use ed25519_dalek::hazmat::{ExpandedSecretKey, raw_sign};
-use rand_chacha::ChaCha20Rng;
-use rand_core::SeedableRng as _;
 use serde_json::{Value, json};
-use sha2::{Digest as _, Sha512};
 
 use super::*;
-use crate::base::identity::{Domain, preimage};
-use crate::base::wire::{decode, encode};
+use crate::base::identity::committing::{committing_identity, forging_identity, reproducible_identity};
+use crate::base::identity::{Domain, Identity};
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/vectors/voucher.json");
 const CLUSTER: ClusterId = ClusterId::from_bytes([7; 32]);
@@ -21,35 +17,23 @@ const KEY_AT: usize = 1 + 32;
 const SIGNATURES_AT: usize = KEY_AT + 1_312 + 4;
 
 fn key_of(identity: &Identity) -> &CommittingKey {
-    let Secret::Committing(key) = &identity.0 else { unreachable!() };
-    key
+    CommittingKey::of(identity).unwrap()
 }
 
-fn signed<'a>(identity: &Identity, payload: &'a [u8]) -> Statement<'a> {
-    Statement { tag: Domain::Request.tag(), payload, signature: identity.sign(Domain::Request, &CLUSTER, payload) }
+fn sign(identity: &Identity, payload: &[u8]) -> Signature {
+    identity.sign(Domain::Request, &CLUSTER, payload)
 }
 
-fn vouch(identity: &Identity, statements: &[Statement<'_>]) -> Result<Voucher, VoucherError> {
-    Voucher::new(identity, &CLUSTER, statements, &mut ChaCha20Rng::seed_from_u64(1))
-}
-
-/// The discrete logarithm of the identity of [`SEED`].
-fn scalar(identity: &Identity) -> Scalar {
-    let hash = |tag: &str, content: &[u8]| {
-        let length = u32::try_from(tag.len()).unwrap().to_be_bytes();
-        Scalar::from_bytes_mod_order_wide(&Sha512::digest([&length, tag.as_bytes(), content].concat()).into())
-    };
-    let opening = &key_of(identity).opening;
-    hash("symbolon/identity/scalar/v1", &SEED) + hash("symbolon/identity/tweak/v1", &joined!(opening))
+fn vouch(identity: &Identity, signatures: &[Signature]) -> Result<Arc<Voucher>, VoucherError> {
+    let own: Option<Vec<_>> = signatures.iter().map(|signature| key_of(identity).recall(signature)).collect();
+    Voucher::new(key_of(identity), &CLUSTER, &own.ok_or(VoucherError::ForeignSignature)?)
 }
 
 /// A valid signature by whoever has the scalar, and not the seed.
-fn forged<'a>(identity: &Identity, payload: &'a [u8]) -> Statement<'a> {
-    let key = ExpandedSecretKey { scalar: scalar(identity), hash_prefix: [0; 32] };
-    let signature = raw_sign::<Sha512>(&key, &preimage(Domain::Request, &CLUSTER, payload), &(&key).into());
-    let signature = Signature(signature.to_bytes());
+fn forge(identity: &Identity, payload: &[u8]) -> Signature {
+    let signature = sign(&forging_identity(identity), payload);
     assert!(identity.public().verifies(Domain::Request, &CLUSTER, payload, &signature));
-    Statement { tag: Domain::Request.tag(), payload, signature }
+    signature
 }
 
 /// The voucher with some of its encoded bytes replaced.
@@ -64,41 +48,75 @@ fn a_committing_identity_is_an_ordinary_one_that_differs_from_the_seeds_other() 
     let identity = committing_identity(&SEED);
     let plain = Identity::from_seed(&SEED);
     let public = PublicKey::from_bytes(identity.public().as_bytes()).unwrap();
-    assert!(public.verifies(Domain::Request, &CLUSTER, b"a", &signed(&identity, b"a").signature));
+    assert!(public.verifies(Domain::Request, &CLUSTER, b"a", &sign(&identity, b"a")));
     assert_ne!(public, plain.public());
     assert_eq!(identity.expose_seed(), &SEED);
-    assert_eq!(vouch(&plain, &[signed(&plain, b"a")]), Err(VoucherError::NotCommitting));
+    assert!(CommittingKey::of(&plain).is_none());
+}
+
+#[test]
+fn both_libraries_expand_a_seed_to_one_identity_and_only_one_draws_randomness() {
+    let twice = |identity: &Identity| [0, 1].map(|_| vouch(identity, &[sign(identity, b"a")]).unwrap());
+    let [hedged, reproducible] = [committing_identity(&SEED), reproducible_identity(&SEED)];
+    assert_eq!(hedged.public(), reproducible.public());
+    let [first, second] = twice(&hedged);
+    assert_ne!(first, second);
+    let [third, fourth] = twice(&reproducible);
+    assert_eq!(third, fourth);
+    for voucher in [first, third] {
+        assert_eq!(altered(&voucher, 0, &[]).verify(&hedged.public(), &CLUSTER), Ok(()));
+    }
 }
 
 #[test]
 fn an_identity_vouches_for_no_signature_that_merely_verifies() {
-    let identity = committing_identity(&SEED);
-    let own = signed(&identity, b"own");
-    for foreign in [
-        forged(&identity, b"forged"),
-        forged(&identity, b"own"),
-        Statement { payload: b"other", ..own },
-        Statement { tag: Domain::Head.tag(), ..own },
-    ] {
+    let [identity, other] = [SEED, [4; 32]].map(|seed| committing_identity(&seed));
+    let own = sign(&identity, b"own");
+    for foreign in [forge(&identity, b"forged"), forge(&identity, b"own"), sign(&other, b"own")] {
+        assert_eq!(key_of(&identity).claim(&foreign), None);
         assert_eq!(vouch(&identity, &[own, foreign]), Err(VoucherError::ForeignSignature));
     }
+    let of_other = key_of(&other).claim(&sign(&other, b"own")).unwrap();
+    assert_eq!(Voucher::new(key_of(&identity), &CLUSTER, &[of_other]), Err(VoucherError::ForeignSignature));
+}
+
+#[test]
+fn signatures_that_need_no_voucher_or_are_claimed_crowd_out_no_other() {
+    let identity = committing_identity(&SEED);
+    let key = key_of(&identity);
+    let vote = identity.sign(Domain::Ready, &CLUSTER, b"vote");
+    for number in 0..4_096_u32 {
+        assert_eq!(key.recall(&identity.sign(Domain::Package, &CLUSTER, &number.to_be_bytes())), None);
+        key.claim(&sign(&identity, &number.to_be_bytes())).unwrap();
+    }
+    assert!(key.recall(&vote).is_some());
+    (0..4_096_u32).for_each(|number| _ = sign(&identity, &number.to_be_bytes()));
+    assert_eq!(key.recall(&vote), None, "the memory is bounded");
+}
+
+#[test]
+fn tls_gets_no_signature_over_a_statement() {
+    let identity = committing_identity(&SEED);
+    assert_eq!(key_of(&identity).sign_for_tls(&tagged_preimage(Domain::Request.tag(), &CLUSTER, b"a")), None);
+    assert!(identity.public().verifies_raw(b"  TLS", &key_of(&identity).sign_for_tls(b"  TLS").unwrap()));
 }
 
 #[test]
 fn the_scalar_does_not_help_to_make_a_voucher() {
     let [identity, forger] = [SEED, [4; 32]].map(|seed| committing_identity(&seed));
     let public = identity.public();
-    let forgery = forged(&identity, b"forged").signature;
-    let voucher = vouch(&identity, &[signed(&identity, b"own")]).unwrap();
+    let forgery = forge(&identity, b"forged");
+    let voucher = vouch(&identity, &[sign(&identity, b"own")]).unwrap();
     let swapped = altered(&voucher, SIGNATURES_AT, forgery.as_bytes());
     assert_eq!(swapped.verify(&public, &CLUSTER), Err(VoucherError::Invalid));
 
     let signatures = BTreeSet::from([forgery]);
-    let message = message(&public, &CLUSTER, &signatures).unwrap();
-    let ml_dsa_signature = key_of(&forger).sign_ml_dsa(&message, &mut ChaCha20Rng::seed_from_u64(2));
-    let by_forger = Voucher { opening: key_of(&forger).opening.clone(), signatures, ml_dsa_signature };
+    let ml_dsa_signature = key_of(&forger).ml_dsa.sign(&message(&public, &CLUSTER, &signatures).unwrap()).unwrap();
+    let opening = key_of(&forger).opening().clone();
+    let by_forger = Voucher { opening, signatures, ml_dsa_signature, valid_for: OnceLock::new() };
     // It would work if the tweak did not depend on the inner point.
-    let solved = EdwardsPoint::mul_base(&(scalar(&identity) - by_forger.opening.tweak())).compress().0;
+    let scalar: Scalar = key_of(&identity).scalar();
+    let solved = EdwardsPoint::mul_base(&(scalar - by_forger.opening.tweak())).compress().0;
     for inner in [&encode(&by_forger)[1..KEY_AT], &encode(&voucher)[1..KEY_AT], &solved] {
         assert_eq!(altered(&by_forger, 1, inner).verify(&public, &CLUSTER), Err(VoucherError::OtherIdentity));
     }
@@ -107,9 +125,9 @@ fn the_scalar_does_not_help_to_make_a_voucher() {
 #[test]
 fn a_voucher_counts_only_unchanged_for_its_identity_and_cluster() {
     let identity = committing_identity(&SEED);
-    let statement = signed(&identity, b"own");
-    let voucher = vouch(&identity, &[statement]).unwrap();
-    assert_eq!(voucher.verify(&identity.public(), &CLUSTER), Ok(&[statement.signature].into()));
+    let voucher = altered(&vouch(&identity, &[sign(&identity, b"own")]).unwrap(), 0, &[]);
+    // The first result is cached, and must not answer the other questions.
+    assert_eq!(voucher.verify(&identity.public(), &CLUSTER), Ok(()));
     assert_eq!(voucher.verify(&identity.public(), &ClusterId::from_bytes([8; 32])), Err(VoucherError::Invalid));
     assert_eq!(voucher.verify(&committing_identity(&[4; 32]).public(), &CLUSTER), Err(VoucherError::OtherIdentity));
 
@@ -124,23 +142,34 @@ fn a_voucher_counts_only_unchanged_for_its_identity_and_cluster() {
 }
 
 #[test]
+fn a_signature_is_covered_only_by_a_voucher_of_its_signer_that_lists_it() {
+    let [identity, other] = [SEED, [4; 32]].map(|seed| committing_identity(&seed));
+    let [listed, unlisted] = [b"a", b"b"].map(|payload| sign(&identity, payload));
+    let vouchers = Vouchers::from(vouch(&identity, &[listed]).unwrap());
+    assert!(vouchers.cover(&CLUSTER, identity.public(), listed));
+    assert!(!vouchers.cover(&CLUSTER, identity.public(), unlisted));
+    assert!(!vouchers.cover(&CLUSTER, other.public(), listed));
+    assert_eq!(Vouchers::from_field(&vouchers.to_field()), Ok(vouchers));
+}
+
+#[test]
 fn a_voucher_covers_a_limited_number_of_signatures() {
     let identity = committing_identity(&SEED);
-    let payloads = Vec::from_iter((0..=SIGNATURES).map(usize::to_be_bytes));
-    let statements = Vec::from_iter(payloads.iter().map(|payload| signed(&identity, payload)));
+    let signatures = Vec::from_iter((0..=VOUCHER_SIGNATURES).map(|number| sign(&identity, &number.to_be_bytes())));
     assert_eq!(vouch(&identity, &[]), Err(VoucherError::SignatureCount));
-    assert_eq!(vouch(&identity, &statements), Err(VoucherError::SignatureCount));
-    let mut full = vouch(&identity, &statements[1..]).unwrap();
-    assert_eq!(full.verify(&identity.public(), &CLUSTER).map(BTreeSet::len), Ok(SIGNATURES));
-    full.signatures.insert(statements[0].signature);
-    assert_eq!(full.verify(&identity.public(), &CLUSTER), Err(VoucherError::SignatureCount));
+    assert_eq!(vouch(&identity, &signatures), Err(VoucherError::SignatureCount));
+    let full = vouch(&identity, &signatures[1..]).unwrap();
+    assert_eq!(altered(&full, 0, &[]).verify(&identity.public(), &CLUSTER), Ok(()));
+    let mut overfull = altered(&full, 0, &[]);
+    overfull.signatures.insert(signatures[0]);
+    assert_eq!(overfull.verify(&identity.public(), &CLUSTER), Err(VoucherError::SignatureCount));
 }
 
 #[test]
 fn the_published_vector_is_reproduced() {
-    let identity = committing_identity(&SEED);
+    let identity = reproducible_identity(&SEED);
     let payloads = ["first", "second"];
-    let voucher = vouch(&identity, &payloads.map(|payload| signed(&identity, payload.as_bytes()))).unwrap();
+    let voucher = vouch(&identity, &payloads.map(|payload| sign(&identity, payload.as_bytes()))).unwrap();
     let vector = json!({
         "seed": hex::encode(SEED),
         "identity": identity.public().to_string(),

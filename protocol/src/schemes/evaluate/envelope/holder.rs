@@ -108,7 +108,8 @@ fn seal(
     rng.fill_bytes(&mut nonce);
     rng.fill_bytes(random.as_mut_slice());
     let claims = released.iter().map(|one| one.claim).collect();
-    let reply = Reply { node, agreement: Arc::clone(&agreed.agreement), claims, nonce, sealed: Bytes(Vec::new()) };
+    let agreement = Arc::clone(&agreed.agreement);
+    let reply = Reply { node, agreement, claims, nonce, sealed: Bytes(Vec::new()), vouchers: agreed.vouchers.clone() };
     let binding = reply.binding(&offer.digest());
 
     let encoded =

@@ -25,6 +25,7 @@ use super::Call;
 pub use super::collector::Tally;
 use crate::base::error::{Detail, ErrorCode, Refusal};
 use crate::base::id::{ClusterId, Digest, Epoch, KeyVersion, NodeId};
+use crate::base::identity::voucher::Vouchers;
 use crate::base::limits;
 use crate::base::wire::{Bytes, Reader, Wire, WireError, Writer, joined, take_list};
 use crate::command::request::SignedRequest;
@@ -212,8 +213,29 @@ pub struct Reply {
     pub nonce: [u8; 12],
     /// The encrypted proof, partials and PRF values.
     pub sealed: Bytes,
+    /// The holder's voucher for the agreement. It is not encoded, and travels beside the message that has the reply.
+    pub vouchers: Vouchers,
 }
-crate::wire_struct!(Reply { node, agreement, claims, nonce, sealed });
+
+impl Wire for Reply {
+    fn put(&self, w: &mut Writer) {
+        self.node.put(w);
+        self.agreement.put(w);
+        self.claims.put(w);
+        self.nonce.put(w);
+        self.sealed.put(w);
+    }
+    fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
+        Ok(Self {
+            node: Wire::take(r)?,
+            agreement: Wire::take(r)?,
+            claims: Wire::take(r)?,
+            nonce: Wire::take(r)?,
+            sealed: Wire::take(r)?,
+            vouchers: Vouchers::default(),
+        })
+    }
+}
 
 impl Reply {
     /// The longest sealed part: the challenge, a response, a partial and a PRF value for each item, and the tag.

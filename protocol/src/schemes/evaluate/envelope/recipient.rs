@@ -14,6 +14,8 @@ use super::reply_key::{Agreed, Offer, OfferSecrets};
 use super::{Claim, Reply};
 use crate::base::error::Refusal;
 use crate::base::id::{ClusterId, Digest, NodeId};
+use crate::base::identity::committing::{CommittingKey, OwnSignature};
+use crate::base::identity::voucher::Vouchers;
 use crate::base::identity::{Identity, PublicKey};
 use crate::base::memo::lock;
 use crate::command::operation::{Item, Operation, Points};
@@ -29,6 +31,8 @@ const HOLDERS: usize = 64;
 /// A client's keys for replies, for as long as one offer is in use. Wiped when dropped.
 pub struct Recipient {
     offer: Arc<Offer>,
+    /// The offer's signature, if the client's identity can vouch for it.
+    own_signature: Option<OwnSignature>,
     secrets: OfferSecrets,
     agreed: Mutex<BTreeMap<NodeId, Arc<Agreed>>>,
 }
@@ -82,7 +86,14 @@ impl Recipient {
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Self {
         let (secrets, offer) = OfferSecrets::generate(client, cluster, x25519, rng);
-        Self { offer: Arc::new(offer), secrets, agreed: Mutex::default() }
+        let own_signature = CommittingKey::of(client).and_then(|key| key.claim(&offer.signed().signature));
+        Self { offer: Arc::new(offer), own_signature, secrets, agreed: Mutex::default() }
+    }
+
+    /// The offer's signature, which the voucher of each envelope lists. `None` unless the identity is committing.
+    #[must_use]
+    pub const fn own_signature(&self) -> Option<OwnSignature> {
+        self.own_signature
     }
 
     /// The signed offer that each envelope carries.
@@ -142,7 +153,7 @@ impl Recipient {
             return Some(Arc::clone(known));
         }
         let key = self.secrets.accept(&self.offer.digest(), reply.node, &reply.agreement)?;
-        let agreed = Agreed::new(Arc::clone(&reply.agreement), key);
+        let agreed = Agreed::new(Arc::clone(&reply.agreement), key, Vouchers::default());
         let mut all = lock(&self.agreed);
         if all.len() >= HOLDERS {
             all.clear();
@@ -201,6 +212,22 @@ impl Proved {
     pub fn is_agreed_by(&self, holder: &PublicKey, cluster: &ClusterId) -> bool {
         let (offer, agreed) = &self.channel;
         agreed.is_signed_by(holder, cluster, offer, self.node)
+    }
+
+    /// Whether `holder` vouches for the key agreement under which these partials arrived.
+    #[must_use]
+    pub fn is_vouched_by(&self, holder: PublicKey, cluster: &ClusterId, vouchers: &Vouchers) -> bool {
+        vouchers.find(cluster, &self.channel.1.agreement.signed_by(holder)).is_some()
+    }
+
+    /// Whether the PRF values that [`Proved::combine`] takes come from a threshold of the certificate's own holders.
+    /// Whoever breaks the curve can make the verifying shares of any other nodes, or of fewer, interpolate to the key.
+    #[must_use]
+    pub fn has_certified_quorum(certified: &CertificateCore, proved: &[Self]) -> bool {
+        Self::quorum(certified, proved).is_some_and(|(first, _)| {
+            let named = proved.iter().filter(|one| one.agrees_with(first) && certified.holders.contains(&one.node));
+            named.count() >= certified.threshold.get()
+        })
     }
 
     /// The result for each item of the request with this digest, under the rules of [`Session::finish`].

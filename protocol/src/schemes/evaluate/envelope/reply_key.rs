@@ -18,6 +18,8 @@ use zeroize::Zeroizing;
 
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{ClusterId, Digest, NodeId};
+use crate::base::identity::committing::CommittingKey;
+use crate::base::identity::voucher::{Signed, Voucher, Vouchers};
 use crate::base::identity::{Identity, PublicKey, Signature, tagged_hash};
 use crate::base::memo::{Memo, insert_evicting, lock};
 use crate::base::wire::{Reader, Wire, WireError, Writer, joined};
@@ -29,7 +31,7 @@ use crate::schemes::evaluate::contribution::{ReplyKeyPair, ReplySecret};
 
 /// How long clients and holders keep a reply key, in milliseconds.
 pub const REPLY_KEY_MS: u64 = 300_000;
-/// The most reply keys that a holder keeps, at about 1.5 KiB each. An evicted key is simply agreed again.
+/// The most reply keys that a holder keeps, at about 1.5 KiB each, or 5.5 KiB with a voucher. An evicted key is simply agreed again.
 const REPLY_KEYS: usize = 4_096;
 
 const OFFER: &str = "symbolon/evaluate/offer/v1";
@@ -81,6 +83,11 @@ impl Offer {
     /// The hash of the offer's keys.
     pub(super) const fn digest(&self) -> Digest {
         self.digest
+    }
+
+    /// The client's signature.
+    pub(crate) const fn signed(&self) -> Signed {
+        Signed { signer: self.client, signature: self.signature }
     }
 
     /// Checks that a request comes from the offer's client, and names the offer's X25519 key.
@@ -168,6 +175,18 @@ impl Agreement {
         Some((agreement, SharedKey::of(&classical, &hybrid)))
     }
 
+    /// The signature, in the name of a holder.
+    #[must_use]
+    pub const fn signed_by(&self, holder: PublicKey) -> Signed {
+        Signed { signer: holder, signature: self.signature }
+    }
+
+    /// The holder's voucher for the agreement that it has just made; none unless its identity is committing.
+    fn vouchers(&self, identity: &Identity, cluster: &ClusterId) -> Option<Vouchers> {
+        let Some(key) = CommittingKey::of(identity) else { return Some(Vouchers::default()) };
+        Voucher::new(key, cluster, &[key.claim(&self.signature)?]).ok().map(Vouchers::from)
+    }
+
     fn payload(&self, offer: &Digest, holder: NodeId) -> Vec<u8> {
         joined!(offer, holder, self.x25519, self.xwing)
     }
@@ -223,13 +242,15 @@ impl SharedKey {
 pub(super) struct Agreed {
     pub(super) agreement: Arc<Agreement>,
     pub(super) key: SharedKey,
+    /// At the holder, its voucher for the agreement.
+    pub(super) vouchers: Vouchers,
     /// The identity that has been found to have signed the agreement.
     signer: OnceLock<PublicKey>,
 }
 
 impl Agreed {
-    pub(super) fn new(agreement: Arc<Agreement>, key: SharedKey) -> Arc<Self> {
-        Arc::new(Self { agreement, key, signer: OnceLock::new() })
+    pub(super) fn new(agreement: Arc<Agreement>, key: SharedKey, vouchers: Vouchers) -> Arc<Self> {
+        Arc::new(Self { agreement, key, vouchers, signer: OnceLock::new() })
     }
 
     /// Like [`Agreement::is_signed_by`], but caches the signer, so that all replies need only one verification.
@@ -261,7 +282,8 @@ impl ReplyKeys {
             return Some(Arc::clone(agreed));
         }
         let (agreement, key) = Agreement::make(offer, cluster, node, identity, rng)?;
-        let agreed = Agreed::new(Arc::new(agreement), key);
+        let vouchers = agreement.vouchers(identity, cluster)?;
+        let agreed = Agreed::new(Arc::new(agreement), key, vouchers);
         let expires_ms = boot_ms.saturating_add(REPLY_KEY_MS);
         insert_evicting(&mut lock(&self.0), REPLY_KEYS, digest, (expires_ms, Arc::clone(&agreed)));
         Some(agreed)

@@ -1,0 +1,89 @@
+//! The vouchers of the positions that nodes relay to each other in a strict cluster (`docs/spec/strict.md`, Relayed
+//! statements).
+//!
+//! A relayed position can exclude its voter for good, so it counts only with its voucher. It matters only if it
+//! conflicts with something, so a node sends those vouchers only once it has seen a conflict itself.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex};
+
+use symbolon_protocol::fresh::{Equivocation, SignedPosition};
+use symbolon_protocol::id::NodeId;
+use symbolon_protocol::internal::strict::{Signed, Vouchers};
+use symbolon_protocol::limits;
+use symbolon_protocol::schema::private;
+use symbolon_protocol::table::StoreFault;
+use symbolon_protocol::wire::decode;
+
+use super::members::Members;
+use crate::core::context::NodeContext;
+use crate::core::lock;
+use crate::core::types::Platform;
+use crate::store::{Column, Store as _};
+
+pub(super) struct Gossip<P: Platform> {
+    cx: Arc<NodeContext<P>>,
+    members: Arc<Members<P>>,
+    /// The vouchers of each voter's latest positions, oldest first.
+    recent: Mutex<BTreeMap<NodeId, VecDeque<Vouchers>>>,
+    /// The vouchers of all proofs of equivocation.
+    of_proofs: Mutex<Vouchers>,
+}
+
+impl<P: Platform> Gossip<P> {
+    pub(super) fn open(cx: &Arc<NodeContext<P>>, members: &Arc<Members<P>>) -> Result<Self, StoreFault> {
+        let mut of_proofs = Vouchers::default();
+        for (_, bytes) in cx.store.scan(Column::Private, private::EQUIVOCATION_VOUCHERS, b"", limits::MEMBERS)? {
+            of_proofs.merge(&decode(&bytes)?);
+        }
+        let members = Arc::clone(members);
+        Ok(Self { cx: Arc::clone(cx), members, recent: Mutex::default(), of_proofs: Mutex::new(of_proofs) })
+    }
+
+    fn signatures(&self, positions: &[SignedPosition]) -> Vec<Signed> {
+        let signed = |one: &SignedPosition| {
+            Some(Signed { signer: self.members.key_of(one.position.node)?, signature: one.signature })
+        };
+        positions.iter().filter_map(signed).collect()
+    }
+
+    /// Checks the voucher of a position. `None` if it needs one and has none.
+    pub(super) fn accept(&self, position: &SignedPosition, offered: &Vouchers) -> Option<Vouchers> {
+        if !self.cx.vouchers.is_strict() {
+            return Some(Vouchers::default());
+        }
+        let vouchers = self.cx.vouchers.accept(&self.signatures(&[*position]), offered).ok();
+        vouchers.filter(|vouchers| !vouchers.is_empty())
+    }
+
+    /// Keeps the voucher of a position that a voter has sent itself.
+    pub(super) fn keep(&self, voter: NodeId, vouchers: Vouchers) {
+        if vouchers.is_empty() {
+            return;
+        }
+        let mut recent = lock(&self.recent);
+        recent.retain(|node, _| self.members.key_of(*node).is_some());
+        let of_voter = recent.entry(voter).or_default();
+        if of_voter.len() == limits::POSITIONS_KEPT {
+            of_voter.pop_front();
+        }
+        of_voter.push_back(vouchers);
+    }
+
+    /// Stores the vouchers of a proof, with which other nodes believe it too.
+    pub(super) fn keep_proof(&self, proof: &Equivocation) -> Result<(), StoreFault> {
+        let vouchers = self.cx.vouchers.held(&self.signatures(&[proof.first, proof.second]));
+        if vouchers.is_empty() {
+            return Ok(());
+        }
+        lock(&self.of_proofs).merge(&vouchers);
+        self.cx.store.put(Column::Private, &private::equivocation_vouchers(proof.node()), &vouchers)
+    }
+
+    /// The vouchers of all proofs of equivocation, and of these positions.
+    pub(super) fn vouchers(&self, positions: &[SignedPosition]) -> Vouchers {
+        let mut vouchers = lock(&self.of_proofs).clone();
+        vouchers.merge(&self.cx.vouchers.held(&self.signatures(positions)));
+        vouchers
+    }
+}

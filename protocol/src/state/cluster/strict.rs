@@ -1,0 +1,227 @@
+//! What a strict cluster adds to `apply`: entries need vouchers, links keep theirs, and some commands are refused
+//! (`docs/spec/strict.md`).
+
+use std::collections::BTreeSet;
+
+use super::links::LinkRecord;
+use super::members::DepartedRecord;
+use crate::base::error::{ErrorCode, Refusal};
+use crate::base::id::{ClusterId, Digest, NodeId};
+use crate::base::identity::voucher::{Signed, Vouchers, unvouched};
+use crate::base::identity::{PublicKey, Signature};
+use crate::base::limits;
+use crate::base::table::{StoreFault, Tables, Transaction, read};
+use crate::command::entry::{Erasure, Need, Payload, SerialsWanted, Support, Witness};
+use crate::command::membership::Endorsement;
+use crate::command::request::{
+    Action, AsCommand as _, BackupCommand, Command, ImportCommand, RestoreCommand, ServiceCommand, SettingsCommand,
+    SignedRequest,
+};
+use crate::command::vouched::signatures_of_request;
+use crate::format::schema::replicated as schema;
+use crate::format::v1::anchor::Anchor;
+use crate::format::v1::certificate::Ready;
+use crate::format::v1::genesis::{Member, StartCertificate};
+use crate::format::v1::outcome::Outcome;
+use crate::model::settings::Setting;
+use crate::sharing::generate::Vote;
+use crate::sharing::redistribute::DealingVote;
+use crate::state::{Stop, split_stop};
+
+/// The identity of a node that is or was a member.
+///
+/// # Errors
+/// [`StoreFault`] when the tables cannot be read.
+pub fn identity_of(tables: &impl Tables, node: NodeId) -> Result<Option<PublicKey>, StoreFault> {
+    match read::<Member>(tables, &schema::member(node))? {
+        Some(member) => Ok(Some(member.key)),
+        None => Ok(read::<DepartedRecord>(tables, &schema::departed(node))?.map(|departed| departed.key)),
+    }
+}
+
+/// Pairs nodes' signatures with the identities of those nodes.
+pub(crate) fn of_nodes(
+    tables: &impl Tables,
+    signatures: impl IntoIterator<Item = (NodeId, Signature)>,
+) -> Result<Vec<Signed>, Stop> {
+    let mut signed = Vec::new();
+    for (node, signature) in signatures {
+        let signer = identity_of(tables, node)?.ok_or_else(|| unvouched(format!("node {node} is no member")))?;
+        signed.push(Signed { signer, signature });
+    }
+    Ok(signed)
+}
+
+pub(crate) fn of_start(tables: &impl Tables, certificate: &StartCertificate) -> Result<Vec<Signed>, Stop> {
+    of_nodes(tables, certificate.answers.iter().map(|answer| (answer.node, answer.signature)))
+}
+
+/// The signatures on which `apply` acts.
+pub(crate) fn of_payload(tables: &impl Tables, payload: &Payload) -> Result<Vec<Signed>, Stop> {
+    match payload {
+        Payload::Request(request) => Ok(signatures_of_request(request).collect()),
+        Payload::Start(certificate) => of_start(tables, certificate),
+        Payload::Witness(Witness { node, activated, head, .. }) => {
+            of_nodes(tables, activated.iter().chain(head).map(|signature| (*node, *signature)))
+        }
+        Payload::Generate(Vote::Ready { node, ready: Ready { signature, .. }, .. })
+        | Payload::Generate(Vote::Fault { node, signature, .. })
+        | Payload::Deal(DealingVote::Dealt { node, signature, .. })
+        | Payload::Deal(DealingVote::Acknowledged { node, signature, .. })
+        | Payload::Erased(Erasure { node, signature, .. })
+        | Payload::Need(Need { node, signature, .. })
+        | Payload::Supports(Support { node, signature, .. })
+        | Payload::Endorse(Endorsement { node, signature, .. })
+        | Payload::Anchor(Anchor { node, signature, .. })
+        | Payload::Serials(SerialsWanted { node, signature, .. }) => of_nodes(tables, [(*node, *signature)]),
+        Payload::Tick
+        | Payload::Expire { .. }
+        | Payload::Refresh { .. }
+        | Payload::Rotate { .. }
+        | Payload::Scheduled { .. } => Ok(Vec::new()),
+    }
+}
+
+/// The signatures of a payload that need vouchers.
+///
+/// # Errors
+/// Inner: `bad_signature` if a signer is unknown. Outer: [`StoreFault`] when the tables cannot be read.
+pub fn signatures_of_payload(
+    tables: &impl Tables,
+    payload: &Payload,
+) -> Result<Result<Vec<Signed>, Refusal>, StoreFault> {
+    split_stop(of_payload(tables, payload))
+}
+
+/// Checks that an entry has vouchers for exactly its signatures, in their order. Nobody can then make a second form of
+/// it, or fill the log with vouchers.
+///
+/// # Errors
+/// `bad_signature`.
+pub fn check_entry_vouchers(cluster: &ClusterId, signatures: &[Signed], vouchers: &Vouchers) -> Result<(), Refusal> {
+    let listed = BTreeSet::from_iter(vouchers.iter().flat_map(|voucher| voucher.signatures()));
+    if vouchers.select(cluster, signatures)? == *vouchers
+        && listed == BTreeSet::from_iter(signatures.iter().map(|signed| &signed.signature))
+    {
+        return Ok(());
+    }
+    Err(unvouched("the vouchers of a change must list its own signatures, and no others"))
+}
+
+/// Refuses the commands that a strict cluster cannot protect.
+///
+/// # Errors
+/// `unsupported`.
+pub fn check_strict_command(command: &Command) -> Result<(), Refusal> {
+    let message = match command {
+        Command::Settings(SettingsCommand::Change { disable, .. }) if disable.contains(&Setting::PostQuantum) => {
+            "a strict cluster keeps the setting `post-quantum`"
+        }
+        Command::Import(ImportCommand::Show(_))
+        | Command::Backup(BackupCommand::Show { .. } | BackupCommand::Exclude)
+        | Command::Restore(RestoreCommand::Show | RestoreCommand::ShowSteps)
+        | Command::Service(
+            ServiceCommand::Show { .. }
+            | ServiceCommand::ShowKey
+            | ServiceCommand::ShowApproval
+            | ServiceCommand::ShowDealings(_),
+        ) => return Ok(()),
+        Command::Import(_) => {
+            "a strict cluster imports no keys, since nodes do not vouch for the keys that receive them"
+        }
+        Command::Backup(_) | Command::Service(_) | Command::Restore(_) => {
+            "a strict cluster has no backups and restores none, since custodians and nodes do not vouch for their files"
+        }
+        _ => return Ok(()),
+    };
+    Err(Refusal::new(ErrorCode::Unsupported, message))
+}
+
+/// The vouchers of the links that created these membership versions.
+///
+/// # Errors
+/// [`StoreFault`] when the tables cannot be read.
+pub fn link_vouchers(tables: &impl Tables, versions: impl IntoIterator<Item = u64>) -> Result<Vouchers, StoreFault> {
+    let mut all = Vouchers::default();
+    for version in BTreeSet::from_iter(versions) {
+        all.merge(&read(tables, &schema::link_vouchers(version))?.unwrap_or_default());
+    }
+    Ok(all)
+}
+
+/// Stores the vouchers of an applied entry, if a link needs them now or may later.
+pub(crate) fn keep_vouchers(
+    tables: &mut Transaction<'_>,
+    payload: &Payload,
+    vouchers: &Vouchers,
+    outcome: &Outcome,
+) -> Result<(), StoreFault> {
+    match (payload, outcome) {
+        (Payload::Request(request), Outcome::Waiting { proposal })
+            if *proposal == request.digest() && may_change_membership(request) =>
+        {
+            tables.put(schema::proposal_vouchers(proposal), &of_requester(vouchers));
+            forget_ended_proposals(tables)
+        }
+        (Payload::Request(request), Outcome::MembershipChanged { version, request: changing, .. })
+            if tables.get(&schema::link_vouchers(*version))?.is_none() =>
+        {
+            let proposed = read(tables, &schema::proposal_vouchers(changing))?;
+            let own = (request.digest() == *changing).then(|| of_requester(vouchers));
+            tables.put(schema::link_vouchers(*version), &own.or(proposed).unwrap_or_default());
+            tables.remove(schema::proposal_vouchers(changing));
+            Ok(())
+        }
+        (Payload::Endorse(endorsement), Outcome::Noted) => keep_endorsement(tables, endorsement, vouchers),
+        _ => Ok(()),
+    }
+}
+
+/// The first voucher of a request's entry. A link needs none for a second factor.
+fn of_requester(vouchers: &Vouchers) -> Vouchers {
+    vouchers.iter().take(1).collect()
+}
+
+fn may_change_membership(request: &SignedRequest) -> bool {
+    request.unverified_body().is_ok_and(|body| {
+        matches!(
+            body.action.as_action(),
+            Some(
+                Action::AddMember { .. }
+                    | Action::RemoveMember { .. }
+                    | Action::ReplaceMember { .. }
+                    | Action::MoveMember { .. }
+                    | Action::AddClient { .. }
+                    | Action::RemoveClient { .. }
+            )
+        )
+    })
+}
+
+fn forget_ended_proposals(tables: &mut Transaction<'_>) -> Result<(), StoreFault> {
+    for (row, _) in tables.scan(schema::PROPOSAL_VOUCHERS, b"", 2 * limits::PROPOSALS)? {
+        let Some(digest) = row.last_chunk().copied().map(Digest::from_bytes) else { continue };
+        if tables.get(&schema::proposal(&digest))?.is_none() {
+            tables.remove(row);
+        }
+    }
+    Ok(())
+}
+
+/// Keeps one voucher for each signature that the link has, however often its signer vouches for it.
+fn keep_endorsement(
+    tables: &mut Transaction<'_>,
+    Endorsement { version, node, signature }: &Endorsement,
+    vouchers: &Vouchers,
+) -> Result<(), StoreFault> {
+    let Some(link) = read::<LinkRecord>(tables, &schema::link(*version))? else { return Ok(()) };
+    let stored = link_vouchers(tables, [*version])?;
+    if link.heads.get(node) != Some(signature) || stored.iter().any(|one| one.signatures().contains(signature)) {
+        return Ok(());
+    }
+    let in_link =
+        BTreeSet::from_iter(link.heads.values().chain(link.request.signatures.iter().map(|by| &by.signature)));
+    let needed = stored.iter().filter(|one| one.signatures().iter().any(|listed| in_link.contains(listed)));
+    tables.put(schema::link_vouchers(*version), &needed.chain(vouchers.iter()).collect::<Vouchers>());
+    Ok(())
+}
