@@ -2,7 +2,8 @@
 //!
 //! Symbolon is a key-management cluster in which no machine holds a whole private key. This crate has its types, codec,
 //! protocol state machines and replicated state. It opens no file or socket, reads no clock and draws no randomness:
-//! time and random bytes are parameters, and effects are returned as values.
+//! time and random bytes are parameters, and effects are returned as values. The one exception is a voucher, whose
+//! ML-DSA signature aws-lc hedges with randomness of its own.
 //!
 //! The source is arranged in layers. Each uses only those before it in this table, which is also the reading order:
 //!

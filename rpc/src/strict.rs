@@ -41,7 +41,10 @@ impl Vouching {
     }
 
     /// Exchanges the preambles of a connection that this program has dialled.
-    pub(crate) async fn dial(&self, stream: &mut client::TlsStream<TcpStream>) -> io::Result<()> {
+    ///
+    /// # Errors
+    /// If the connection fails, or the node does not vouch for it.
+    pub async fn dial(&self, stream: &mut client::TlsStream<TcpStream>) -> io::Result<()> {
         let exporter = exporter_of(stream.get_ref().1)?;
         let node = peer_key(stream.get_ref().1.peer_certificates().unwrap_or_default()).map_err(io::Error::other)?;
         if self.node.is_none() {
@@ -52,11 +55,10 @@ impl Vouching {
     }
 
     /// Exchanges the preambles of a connection that this node has accepted, from a peer or else from a client.
-    pub(crate) async fn accept(
-        &self,
-        stream: &mut server::TlsStream<TcpStream>,
-        peer: Option<PublicKey>,
-    ) -> io::Result<()> {
+    ///
+    /// # Errors
+    /// If the connection fails, or the peer does not vouch for it.
+    pub async fn accept(&self, stream: &mut server::TlsStream<TcpStream>, peer: Option<PublicKey>) -> io::Result<()> {
         let exporter = exporter_of(stream.get_ref().1)?;
         let Some(peer) = peer else { return self.write(stream, End::ListeningForClients, exporter).await };
         self.write(stream, End::ListeningPeer, exporter).await?;

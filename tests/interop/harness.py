@@ -158,7 +158,9 @@ class Cluster:
         self._nodes: dict[int, Process] = {}
         count = len(self.NODES)
         base_port = str(free_ports(10 * (count + 1)))
-        run(BIN / "symbolond", "dev", "init", "--nodes", str(count), "--dir", directory, "--base-port", base_port)
+        strict = ["--strict"] if "SYMBOLON_TEST_STRICT" in os.environ else []
+        options = ["--nodes", str(count), "--base-port", base_port, *strict]
+        run(BIN / "symbolond", "dev", "init", "--dir", directory, *options)
         try:
             self.start(*self.NODES)
         except BaseException:

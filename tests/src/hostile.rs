@@ -19,6 +19,8 @@ use symbolon_protocol::peer::{RaftAnswer, RaftCall, WorkAnswer, WorkCall};
 use symbolon_protocol::pop::Pop;
 use symbolon_protocol::state::records::STATE_VERSION;
 use symbolon_protocol::wire::{decode, encode};
+use symbolon_rpc::connect::vouched_channel;
+use symbolon_rpc::strict::Vouching;
 use symbolon_rpc::v1::peer_client::PeerClient;
 use symbolon_rpc::v1::{Frame, Item, PeerHello};
 use symbolon_rpc::{PROTOCOL_VERSION_NEWEST, PROTOCOL_VERSION_OLDEST, convert, serve, tls};
@@ -61,7 +63,8 @@ impl Hostile {
         let inside = hostile.runtime.enter();
         for (node, member) in &genesis.members {
             let config = tls::peer_client_config(identity, member.key).expect("a TLS configuration");
-            hostile.peers.insert(*node, serve::channel(member.peer_address.clone(), config, CONNECT));
+            let vouching = Vouching::of_node(genesis, identity);
+            hostile.peers.insert(*node, vouched_channel(member.peer_address.clone(), config, vouching, CONNECT, drop));
         }
         drop(inside);
         hostile

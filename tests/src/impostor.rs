@@ -10,12 +10,12 @@ use symbolon_protocol::id::BootId;
 use symbolon_protocol::identity::Identity;
 use symbolon_protocol::peer::{WorkAnswer, WorkCall};
 use symbolon_protocol::wire::{decode, encode};
+use symbolon_rpc::strict::Vouching;
 use symbolon_rpc::v1::peer_server::{Peer, PeerServer};
 use symbolon_rpc::v1::{Frame, Item, PeerHello};
 use symbolon_rpc::{serve, tls};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
-use tokio_rustls::TlsAcceptor;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Response, Status, Streaming};
 
@@ -44,12 +44,13 @@ impl Impostor {
         let member = genesis.members.values().find(|member| member.key == identity.public()).expect("a member");
         let members = tls::only(genesis.members.values().map(|member| member.key));
         let config = tls::peer_server_config(identity, members).expect("a TLS configuration");
+        let acceptor = serve::Acceptor::new(config, Vouching::of_node(genesis, identity));
         let service = Service { hello: Hostile::new(genesis, identity, BOOT).hello(), answer: Arc::new(answer) };
         let listener = runtime.block_on(TcpListener::bind(&member.peer_address)).expect("the port of a stopped node");
         let limits =
             serve::AcceptLimits { max_connections: 64, max_per_ip: 64, handshake_timeout: Duration::from_secs(5) };
         drop(runtime.spawn(async move {
-            let connections = serve::incoming(listener, TlsAcceptor::from(config), limits);
+            let connections = serve::incoming(listener, acceptor, limits);
             serve::server().add_service(PeerServer::new(service)).serve_with_incoming(connections).await
         }));
         Self { _runtime: runtime }

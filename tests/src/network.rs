@@ -9,7 +9,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::identity::Identity;
+use symbolon_rpc::strict::{ALPN_STRICT, Vouching};
 use symbolon_rpc::tls;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, Runtime};
@@ -37,6 +39,7 @@ type Lines = Arc<BTreeMap<(usize, usize), Switch>>;
 /// What stands in the place of one node.
 struct Gate {
     node: usize,
+    genesis: Genesis,
     identities: Arc<Vec<Identity>>,
     /// Where the node really listens.
     behind: String,
@@ -60,7 +63,13 @@ impl Network {
             let behind = cluster.listen_elsewhere(node, &advertised);
             let listener =
                 runtime.block_on(TcpListener::bind(&advertised)).expect("the port of a node that does not run");
-            let gate = Gate { node, identities: Arc::clone(&identities), behind, lines: Arc::clone(&lines) };
+            let gate = Gate {
+                node,
+                genesis: cluster.genesis().clone(),
+                identities: Arc::clone(&identities),
+                behind,
+                lines: Arc::clone(&lines),
+            };
             drop(runtime.spawn(Arc::new(gate).serve(listener)));
         }
         Self { nodes, lines, _runtime: runtime }
@@ -111,7 +120,8 @@ impl Gate {
     /// Learns who dials, dials in their place, and carries what they say. Whoever gives up on the way is let go.
     async fn connection(&self, near: TcpStream) -> Option<()> {
         let known = tls::only(self.identities.iter().map(Identity::public));
-        let server = tls::peer_server_config(self.identity(self.node)?, known).ok()?;
+        let mut server = tls::peer_server_config(self.identity(self.node)?, known).ok()?;
+        Arc::make_mut(&mut server).alpn_protocols.push(ALPN_STRICT.to_vec());
         let mut near = timeout(HANDSHAKE, TlsAcceptor::from(server).accept(near)).await.ok()?.ok()?;
         let key = tls::peer_key(near.get_ref().1.peer_certificates()?).ok()?;
         let dialler = 1 + self.identities.iter().position(|identity| identity.public() == key)?;
@@ -121,12 +131,19 @@ impl Gate {
             reset(near.get_ref().0);
             return None;
         }
-        let client = tls::peer_client_config(self.identity(dialler)?, self.identity(self.node)?.public()).ok()?;
+        let mut client = tls::peer_client_config(self.identity(dialler)?, self.identity(self.node)?.public()).ok()?;
+        Arc::make_mut(&mut client).alpn_protocols = vec![near.get_ref().1.alpn_protocol()?.to_vec()];
         let dialled = async {
             let name = ServerName::try_from(tls::SERVER_NAME).map_err(io::Error::other)?;
             TlsConnector::from(client).connect(name, TcpStream::connect(&self.behind).await?).await
         };
         let mut far = timeout(HANDSHAKE, dialled).await.ok()?.ok()?;
+        let [as_listener, as_dialler] =
+            [self.node, dialler].map(|node| Vouching::of_node(&self.genesis, self.identity(node)?));
+        if let Some((as_listener, as_dialler)) = as_listener.zip(as_dialler) {
+            timeout(HANDSHAKE, as_dialler.dial(&mut far)).await.ok()?.ok()?;
+            timeout(HANDSHAKE, as_listener.accept(&mut near, Some(key))).await.ok()?.ok()?;
+        }
         let _ = (near.get_ref().0.set_nodelay(true), far.get_ref().0.set_nodelay(true));
         if carry(&mut near, &mut far, there, back).await {
             reset(near.get_ref().0);

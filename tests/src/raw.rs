@@ -8,9 +8,12 @@ use symbolon_protocol::error::Refusal;
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::{KeyId, RequestId};
 use symbolon_protocol::identity::Identity;
+use symbolon_protocol::internal::strict::{CommittingKey, Voucher, Vouchers};
 use symbolon_protocol::request::{Action, MessageDigest, Purpose, RequestBody, SignedRequest, VersionSelector};
+use symbolon_rpc::connect::vouched_channel;
+use symbolon_rpc::strict::Vouching;
 use symbolon_rpc::v1::symbolon_client::SymbolonClient;
-use symbolon_rpc::{convert, serve, tls, v1};
+use symbolon_rpc::{convert, tls, v1};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 use tokio_stream::StreamExt as _;
@@ -31,6 +34,7 @@ pub struct Raw {
     runtime: Runtime,
     client: SymbolonClient<Channel>,
     state_version: Option<u32>,
+    vouchers: Vouchers,
 }
 
 impl Raw {
@@ -44,9 +48,15 @@ impl Raw {
         let members = tls::only(genesis.members.values().map(|member| member.key));
         let config = tls::client_config(members).expect("a TLS configuration");
         let inside = runtime.enter();
-        let client = SymbolonClient::new(serve::channel(address.to_owned(), config, CONNECT));
+        let client = SymbolonClient::new(vouched_channel(
+            address.to_owned(),
+            config,
+            Vouching::of_client(genesis),
+            CONNECT,
+            drop,
+        ));
         drop(inside);
-        Self { runtime, client, state_version: None }
+        Self { runtime, client, state_version: None, vouchers: Vouchers::default() }
     }
 
     /// Signs and reads keys like a release whose newest state version is this one.
@@ -56,9 +66,20 @@ impl Raw {
         self
     }
 
+    /// Sends a voucher by this identity for a request that it has just signed, from now on with every call.
+    ///
+    /// # Panics
+    /// If the identity is not committing, or has not signed the request.
+    pub fn vouch(&mut self, genesis: &Genesis, identity: &Identity, request: &SignedRequest) {
+        let key = CommittingKey::of(identity).expect("a committing identity");
+        let own = Vec::from_iter(request.signatures.iter().filter_map(|one| key.recall(&one.signature)));
+        self.vouchers = Voucher::new(key, &genesis.cluster_id(), &own).expect("a voucher").into();
+    }
+
     fn call(&self, request: &SignedRequest) -> v1::Call {
         let state_version = self.state_version.unwrap_or(0);
-        v1::Call { all_suites: self.state_version.is_some(), state_version, ..call(request) }
+        let vouchers = self.vouchers.to_field().into();
+        v1::Call { all_suites: self.state_version.is_some(), state_version, vouchers, ..call(request) }
     }
 
     /// Sends an ordered request.
@@ -69,8 +90,9 @@ impl Raw {
     /// # Panics
     /// When it does not answer.
     pub fn order(&mut self, request: &SignedRequest) -> Result<v1::OrderReply, Refusal> {
+        let call = v1::Call { vouchers: self.vouchers.to_field().into(), ..call(request) };
         let Self { runtime, client, .. } = self;
-        wait(runtime, client.order(call(request)))
+        wait(runtime, client.order(call))
     }
 
     /// Sends a request for signatures with its messages.

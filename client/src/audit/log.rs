@@ -42,7 +42,9 @@ impl Trust {
         // The log key is on the curve, and is also verified offline.
         let certified = self.check_on(Basis::Signatures, certificate, &core.key, &name, core.version)?;
         let certified = certified.ed25519().ok_or_else(|| bad("shows a log key that is no Ed25519 key"))?;
-        self.note_served(&core.key, core.version);
+        if !self.is_strict() {
+            self.note_served(&core.key, core.version);
+        }
         Ok(VerifierKey::of_log(&self.cluster(), certified.public_key))
     }
 

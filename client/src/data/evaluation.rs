@@ -294,13 +294,21 @@ impl Exchange<'_> {
         trust.take_activations(proof)?;
         let certified = trust.check_or_refuse(&certificate, &self.key, &certificate.core.name, version)?.ed25519();
         let certified = Arc::new(certified.ok_or_else(|| bad("shows the certificate of another suite"))?);
+        // An earlier epoch may have had a lower threshold, and whoever breaks the curve can compute its shares.
+        let known = self.client.key_cache().certified(self.key, Some(version)).filter(|_| trust.is_strict());
+        if known.is_some_and(|known| known.core.epoch > certified.core.epoch) {
+            let message = format!("version {version} answered with the certificate of an earlier epoch");
+            return Err(Refusal::new(ErrorCode::EpochChanged, message));
+        }
         self.client.key_cache().insert_certified(&certified);
         Ok(certified)
     }
 
     /// Whether a strict cluster's PRF values come from too few of the holders that the certificate names.
     fn lacks_certified_quorum(&self, Certified { core, .. }: &Certified, partials: &[Proved]) -> bool {
-        self.client.trust().is_strict() && core.is_post_quantum() && !Proved::has_certified_quorum(core, partials)
+        let trust = self.client.trust();
+        let members = || Vec::from_iter(trust.membership().members.keys().copied());
+        trust.is_strict() && core.is_post_quantum() && !Proved::has_certified_quorum(core, &members(), partials)
     }
 
     /// A holder in whose name somebody else sealed a reply.

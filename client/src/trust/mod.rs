@@ -10,7 +10,8 @@
 //! previous one. A certified public key is remembered for the life of the process, and no later certificate of the same
 //! version may name another.
 
-// `activations` has the proofs that a strict cluster adds, `key` has the verified keys, `key_cache` remembers them, and `replies` has the refusals for what does not verify.
+// `activations` has the proofs that a strict cluster adds, `key` has the verified keys, `key_cache` remembers them, and
+// `replies` has the refusals for what does not verify.
 
 mod activations;
 mod key;
@@ -439,7 +440,9 @@ impl Trust {
         }
         let public_key =
             core.verifying_key().ok_or_else(|| Flaw::false_certificate(&what, "its public key is not valid"))?;
-        if !self.matches_pinned_key(core, &public_key) {
+        // A certificate that may be forged must not decide which later ones are false.
+        let may_be_forged = basis == Basis::Signatures && self.is_strict();
+        if !may_be_forged && !self.matches_pinned_key(core, &public_key) {
             return Err(Flaw::false_certificate(&what, "another public key was certified for it before"));
         }
         Ok(Certified { core: core.clone(), digest, public_key })

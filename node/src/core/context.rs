@@ -138,10 +138,14 @@ impl<P: Platform> NodeContext<P> {
         records::cluster(&self.tables()).or_stop(self)
     }
 
-    /// In a strict cluster, the stored vouchers of links.
+    /// In a strict cluster, the stored vouchers for the signatures that these links carry.
     pub(crate) fn link_vouchers(&self, links: &[Link]) -> Result<Vouchers, StoreFault> {
-        let versions = links.iter().map(|link| link.place.head.membership);
-        link_vouchers(&self.tables, versions.filter(|_| self.vouchers.is_strict()))
+        let mut all = Vouchers::default();
+        for link in links.iter().filter(|_| self.vouchers.is_strict()) {
+            let signatures = link.request.signatures.iter().map(|by| &by.signature).chain(link.heads.values());
+            all.merge(&link_vouchers(&self.tables, link.place.head.membership)?.listing(signatures));
+        }
+        Ok(all)
     }
 
     pub(crate) fn key_record(&self, id: &KeyId) -> Result<Option<KeyRecord>, StoreFault> {

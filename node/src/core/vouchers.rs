@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 
-use symbolon_protocol::error::Refusal;
+use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::ClusterId;
 use symbolon_protocol::identity::{Identity, Signature};
@@ -17,6 +17,8 @@ use super::{StartError, lock};
 
 /// How many signatures may be added before the dropped ones are first swept out.
 const SWEEP_MARGIN: usize = 1_024;
+/// The most signatures in one message: a voucher's worth by a client, and as many by its second factor.
+const MOST_SIGNATURES: usize = 2 * strict::VOUCHER_SIGNATURES;
 
 #[derive(Default)]
 struct Held {
@@ -79,6 +81,10 @@ impl VoucherStore {
     /// Refuses signatures unless all have a valid voucher among those offered. Keep the result for as long as the
     /// signatures may be passed on.
     pub(crate) fn accept(&self, signatures: &[Signed], offered: &Vouchers) -> Result<Vouchers, Refusal> {
+        if self.is_strict() && signatures.len().max(offered.len()) > MOST_SIGNATURES {
+            let message = format!("a message has at most {MOST_SIGNATURES} signatures, and as many vouchers");
+            return Err(Refusal::new(ErrorCode::TooLarge, message));
+        }
         let mut accepted = Vouchers::default();
         for signed in signatures.iter().filter(|_| self.is_strict()) {
             let voucher = offered.find(&self.cluster, signed).ok_or_else(|| signed.unvouched())?;

@@ -36,7 +36,10 @@ pub fn deal(config: &Path, invitation: &Path, fingerprint: &ClusterId, out: &Pat
     drop(crate::harden::harden_process());
     let loaded = load(config, None)?;
     if Strictness::of(&loaded.genesis).is_strict() {
-        return Err("a strict cluster's shares cannot be restored, since nodes do not vouch for invitations".to_owned());
+        return Err(
+            "a strict cluster's shares cannot be restored: whoever breaks the curve could swap the new nodes' keys"
+                .to_owned(),
+        );
     }
     let text = read_lines(invitation, SMALL_BYTES).map_err(|e| format!("cannot read {}: {e}", invitation.display()))?;
     let invitation = Invitation::from_file(text.as_bytes()).map_err(|e| format!("{} {e}", invitation.display()))?;

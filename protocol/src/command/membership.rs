@@ -398,7 +398,10 @@ impl Followed {
         let voters = before.voters();
         let endorsers = endorsers(&self.cluster, &voters, head, &link.heads);
         link.heads.retain(|node, _| endorsers.contains(node));
-        let vouchers = self.strictness.is_strict().then(|| vouched::keep(&mut link, &self.cluster, &voters, offered));
+        let vouchers = self
+            .strictness
+            .is_strict()
+            .then(|| vouched::retain_vouched_heads(&mut link, &self.cluster, &voters, offered));
         let vouchers = vouchers.transpose()?;
         if !is_majority(link.heads.len(), voters.len()) {
             return Err(ChainError::Heads);

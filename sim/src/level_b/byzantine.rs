@@ -10,8 +10,8 @@ mod forks;
 mod retired;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 
 use memchr::memmem;
 use openraft::raft::AppendEntriesRequest;
@@ -24,7 +24,8 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::fresh::Position;
 use symbolon_protocol::history;
 use symbolon_protocol::id::{ClusterId, Digest, NodeId};
-use symbolon_protocol::identity::Identity;
+use symbolon_protocol::identity::{Identity, Signature};
+use symbolon_protocol::internal::strict::{CommittingKey, Voucher, Vouchers};
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::peer::{RaftAnswer, RaftCall, WorkAnswer, WorkCall};
 use symbolon_protocol::wire::{Bytes, decode, encode};
@@ -69,6 +70,12 @@ fn place_of(
         }
         _ => None,
     }
+}
+
+/// A voucher for a signature, as it arrives over the wire. `None` unless the identity is committing and has made it.
+pub(crate) fn vouch(identity: &Identity, cluster: &ClusterId, signature: &Signature) -> Option<Arc<Voucher>> {
+    let key = CommittingKey::of(identity)?;
+    decode(&encode(&Voucher::new(key, cluster, &[key.recall(signature)?]).ok()?)).ok()
 }
 
 /// A node that does not send everything: a call goes out where this says yes.
@@ -176,6 +183,11 @@ impl Deceit for TwoHistories {
             Some(Position { head: Digest::from_bytes(head), ..position })
         };
         place_of(&answer, (&self.identity, &self.cluster), other).unwrap_or(answer)
+    }
+
+    fn vouches(&self, message: &[u8], vouchers: Vouchers) -> Vouchers {
+        let Ok(WorkAnswer::Position(signed)) = decode(message) else { return vouchers };
+        vouch(&self.identity, &self.cluster, &signed.signature).map_or(vouchers, Vouchers::from)
     }
 }
 

@@ -12,6 +12,7 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::fresh::{Checked, Claim, Enforced, Expected, Report};
 use symbolon_protocol::id::{KeyId, KeyVersion, NodeId, RequestId, Threshold};
 use symbolon_protocol::identity::{Identity, PublicKey, Signature};
+use symbolon_protocol::internal::strict::{CommittingKey, Voucher, Vouchers, signatures_of_request, take_links};
 use symbolon_protocol::membership::Followed;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{
@@ -22,7 +23,7 @@ use symbolon_protocol::state::view::{KeyView, MembersView};
 use symbolon_protocol::wire::Bytes;
 use tokio::time::{Instant, sleep};
 
-use super::cluster::{Cluster, TIMEOUT, administrator, name};
+use super::cluster::{Cluster, TIMEOUT, administrator, identity_from, name};
 use super::environment::SharedRng;
 use super::types::{SimCore, derive, lock};
 
@@ -63,12 +64,12 @@ impl Client {
     pub(crate) fn new(seed: u64, cluster: Rc<Cluster>) -> Self {
         let rng = SharedRng::new(derive(seed, "client", &[]));
         let followed = Mutex::new(Followed::genesis(&cluster.genesis));
-        Self { cluster, identity: administrator(seed), rng, followed }
+        Self { identity: administrator(seed, cluster.strictness), cluster, rng, followed }
     }
 
     /// Another client with a new identity, which nobody has registered yet.
     pub(crate) fn stranger(&self) -> Self {
-        let identity = Identity::from_seed(&self.rng.bytes());
+        let identity = identity_from(self.cluster.strictness, &self.rng.bytes());
         let rng = SharedRng::new(self.rng.bytes());
         Self { cluster: Rc::clone(&self.cluster), identity, rng, followed: Mutex::new(self.followed()) }
     }
@@ -135,9 +136,19 @@ impl Client {
         SignedRequest::sign_command(&body, &self.identity)
     }
 
+    /// In a strict cluster, takes a request of this client through a node's door. Keep the result until it is answered.
+    pub(crate) fn present(&self, on: NodeId, request: &SignedRequest) -> Result<Vouchers, String> {
+        let Some(key) = CommittingKey::of(&self.identity) else { return Ok(Vouchers::default()) };
+        let signatures = Vec::from_iter(signatures_of_request(request));
+        let own = Vec::from_iter(signatures.iter().filter_map(|signed| key.recall(&signed.signature)));
+        let voucher = Voucher::new(key, &self.cluster.genesis.cluster_id(), &own).map_err(|e| e.to_string())?;
+        self.cluster.core(on)?.accept_vouchers(&signatures, &voucher.into()).map_err(|e| e.to_string())
+    }
+
     /// Has a request committed through a node. A repeated request is idempotent.
     pub(crate) async fn commit(&self, on: NodeId, request: &SignedRequest) -> Answer<CommitReply> {
         let attempt = async || {
+            let _vouchers = self.present(on, request)?;
             self.cluster.within("a committed request", self.cluster.core(on)?.commit_request(request.clone())).await
         };
         self.retry(attempt).await
@@ -259,8 +270,9 @@ impl Client {
             let request = self.request(action, None, &[]);
             let shown = self.cluster.served(on, "the members", |core| async move { core.list_members(&request).await });
             if let Ok(view) = shown.await? {
-                let links = view.links.clone();
-                followed.take_all(links).map_err(|why| format!("node {on} shows links that do not hold: {why}"))?;
+                let vouchers = self.cluster.core(on)?.vouchers_of_links(&view.links).map_err(|e| e.to_string())?;
+                take_links(&mut followed, view.links.clone(), &vouchers)
+                    .map_err(|why| format!("node {on} shows links that do not hold: {why}"))?;
                 let led = followed.version();
                 if lock(&self.followed).version() < led {
                     *lock(&self.followed) = followed;
@@ -392,6 +404,7 @@ impl Client {
     ) -> Answer<Vec<NodeId>> {
         let message_bytes = vec![Bytes(message.to_vec())];
         let disk = self.cluster.node(on)?.store;
+        let _vouchers = self.present(on, &request)?;
         let sent = request.clone();
         let asked = |core: SimCore| async move { core.coordinate(sent, message_bytes).await };
         match self.cluster.served(on, "a signature", asked).await? {

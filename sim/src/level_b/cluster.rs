@@ -19,6 +19,7 @@ use symbolon_node::core::types::Timing;
 use symbolon_protocol::genesis::{Genesis, Member, MemberRole};
 use symbolon_protocol::id::{BootId, Name, NodeId, StoreId};
 use symbolon_protocol::identity::Identity;
+use symbolon_protocol::internal::strict::{Strictness, reproducible_identity};
 use symbolon_protocol::membership::Followed;
 use symbolon_protocol::sign::arithmetic::Backend;
 use symbolon_protocol::state::{self, records};
@@ -101,6 +102,7 @@ pub(crate) struct Cluster {
     pub(crate) trace: Trace,
     pub(crate) network: SimNetwork,
     pub(crate) genesis: Arc<Genesis>,
+    pub(crate) strictness: Strictness,
     machines: Mutex<BTreeMap<NodeId, Machine>>,
     /// Boots of each node so far.
     boots: Mutex<BTreeMap<NodeId, u64>>,
@@ -129,9 +131,17 @@ impl Machine {
     }
 }
 
+/// The identity of a secret. Its vouchers depend on nothing else, so that a run can be replayed.
+pub(crate) fn identity_from(strictness: Strictness, secret: &[u8; 32]) -> Identity {
+    match strictness {
+        Strictness::Off => Identity::from_seed(secret),
+        Strictness::Strict => reproducible_identity(secret),
+    }
+}
+
 /// The only administrator in genesis.
-pub(crate) fn administrator(seed: u64) -> Identity {
-    Identity::from_seed(&derive(seed, "administrator", &[]))
+pub(crate) fn administrator(seed: u64, strictness: Strictness) -> Identity {
+    identity_from(strictness, &derive(seed, "administrator", &[]))
 }
 
 pub(crate) fn name(text: &str) -> Result<Name, String> {
@@ -151,7 +161,7 @@ fn member(id: NodeId, identity: &Identity, role: MemberRole) -> Result<Member, S
 
 impl Cluster {
     /// Writes genesis, with one administrator. Nothing runs yet.
-    pub(crate) fn found(seed: u64, shape: Shape) -> Result<Self, String> {
+    pub(crate) fn found(seed: u64, shape: Shape, strictness: Strictness) -> Result<Self, String> {
         let trace = Trace::begin();
         let ledger = Ledger::default();
         let mut members = BTreeMap::new();
@@ -160,15 +170,15 @@ impl Cluster {
             let Some(id) = NodeId::new(number) else { continue };
             let machine = Machine::new(seed, id);
             let role = if number <= shape.voters { MemberRole::Voter } else { MemberRole::Learner };
-            members.insert(id, member(id, &Identity::from_seed(&machine.secret), role)?);
+            members.insert(id, member(id, &identity_from(strictness, &machine.secret), role)?);
             machines.insert(id, Machine { is_member: true, ..machine });
         }
         let genesis = Genesis {
             name: name("simulated")?,
             members,
-            administrators: BTreeMap::from([(name("administrator")?, administrator(seed).public())]),
+            administrators: BTreeMap::from([(name("administrator")?, administrator(seed, strictness).public())]),
             checkpoint_entries: shape.checkpoint_entries,
-            salt: SharedRng::new(derive(seed, "salt", &[])).bytes(),
+            salt: strictness.salt(SharedRng::new(derive(seed, "salt", &[])).bytes()),
         };
         genesis.check().map_err(|e| e.to_string())?;
         Ok(Self {
@@ -177,6 +187,7 @@ impl Cluster {
             chance: SharedRng::new(derive(seed, "crash", &[])),
             trace,
             genesis: Arc::new(genesis),
+            strictness,
             machines: Mutex::new(machines),
             boots: Mutex::default(),
             nodes: Mutex::default(),
@@ -237,7 +248,7 @@ impl Cluster {
         let number = machines.last_key_value().map_or(1, |(last, _)| last.get().saturating_add(1));
         let id = NodeId::new(number).ok_or("there are no more numbers")?;
         let machine = Machine::new(self.seed, id);
-        let member = member(id, &Identity::from_seed(&machine.secret), role)?;
+        let member = member(id, &identity_from(self.strictness, &machine.secret), role)?;
         let store = StoreId::from_bytes(SharedRng::new(derive(self.seed, "store", &[u64::from(number)])).bytes());
         machines.insert(id, Machine { store: Some(store), ..machine });
         Ok((id, member, store))
@@ -260,7 +271,7 @@ impl Cluster {
     /// The identity of a node: also who is Byzantine has it.
     pub(crate) fn identity(&self, me: NodeId) -> Result<Identity, String> {
         let machine = lock(&self.machines).get(&me).cloned().ok_or_else(|| format!("there is no machine {me}"))?;
-        Ok(Identity::from_seed(&machine.secret))
+        Ok(identity_from(self.strictness, &machine.secret))
     }
 
     /// Sets the time of day of a machine, so many milliseconds off.
@@ -339,7 +350,7 @@ impl Cluster {
         let day = machine.day;
         let parts = Parts {
             me,
-            identity: Identity::from_seed(&machine.secret),
+            identity: identity_from(self.strictness, &machine.secret),
             genesis: Arc::clone(&self.genesis),
             boot,
             store: store.clone(),

@@ -14,6 +14,7 @@ use symbolon_node::core::boots::{Arrival, PeerBoots};
 use symbolon_node::core::types::{Lane, LinkError, Transport};
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::id::{BootId, NodeId};
+use symbolon_protocol::internal::strict::{Vouchers, unwrap, wrap};
 use tokio::sync::oneshot;
 
 use super::environment::SharedRng;
@@ -49,6 +50,7 @@ impl Answering for SimCore {
 }
 
 /// What a Byzantine node makes of what its program says and hears. It has the program, its store and its identity.
+/// It sees messages without their vouchers.
 pub(crate) trait Deceit: Send + Sync {
     /// A call on its way to a peer; none when it is not sent.
     fn calls(&self, _to: NodeId, _lane: Lane, call: Vec<u8>) -> Option<Vec<u8>> {
@@ -62,6 +64,23 @@ pub(crate) trait Deceit: Send + Sync {
     fn answers(&self, _to: NodeId, _lane: Lane, _call: &[u8], answer: Vec<u8>) -> Vec<u8> {
         answer
     }
+    /// The vouchers that go out with a call or an answer, given those of the program.
+    fn vouches(&self, _message: &[u8], vouchers: Vouchers) -> Vouchers {
+        vouchers
+    }
+}
+
+/// A message and its vouchers. Noise is a message without any.
+fn unwrapped(bytes: &[u8]) -> (&[u8], Vouchers) {
+    unwrap(bytes).unwrap_or((bytes, Vouchers::default()))
+}
+
+/// What a Byzantine node sends in place of a message. `bend` changes the message itself.
+fn bent(deceit: &dyn Deceit, bytes: &[u8], bend: impl FnOnce(Vec<u8>) -> Option<Vec<u8>>) -> Option<Vec<u8>> {
+    let (message, vouchers) = unwrapped(bytes);
+    let message = bend(message.to_vec())?;
+    let vouchers = deceit.vouches(&message, vouchers);
+    Some(wrap(message, &vouchers))
 }
 
 /// A node that runs, as the network reaches it.
@@ -250,10 +269,10 @@ impl SimTransport {
     async fn carry(self, to: NodeId, lane: Lane, call: Vec<u8>, reply: Reply) {
         let fate = self.network.fate();
         if let Some(own) = self.network.seat(self.me).filter(|_| lane == Lane::Work && self.life.lasts()) {
-            self.network.ledger.called((self.me, to), &own.store, &call);
+            self.network.ledger.called((self.me, to), &own.store, unwrapped(&call).0);
         }
         let call = match self.network.deceit(self.me) {
-            Some(deceit) => match deceit.calls(to, lane, call) {
+            Some(deceit) => match bent(&*deceit, &call, |call| deceit.calls(to, lane, call)) {
                 Some(bent) => bent,
                 None => return,
             },
@@ -275,11 +294,13 @@ impl SimTransport {
         };
         self.hop(Kind::Arrived, to, lane, &call);
         let answered = seat.gate.within(seat.node.answer(self.me, lane, call.clone())).await;
+        let (call, _) = unwrapped(&call);
         if lane == Lane::Work && seat.life.lasts() {
-            self.network.ledger.answered(self.me, to, &seat.store, &call, &answered);
+            self.network.ledger.answered(self.me, to, &seat.store, call, unwrapped(&answered).0);
         }
         let answer = match self.network.deceit(to) {
-            Some(deceit) => deceit.answers(self.me, lane, &call, answered),
+            Some(deceit) => bent(&*deceit, &answered, |answer| Some(deceit.answers(self.me, lane, call, answer)))
+                .unwrap_or(answered),
             None => answered,
         };
         if !seat.life.lasts() {
@@ -292,7 +313,10 @@ impl SimTransport {
         }
         self.hop(Kind::Returned, to, lane, &answer);
         let answer = match self.network.deceit(self.me) {
-            Some(deceit) => deceit.hears(to, lane, answer),
+            Some(deceit) => {
+                let (message, vouchers) = unwrapped(&answer);
+                wrap(deceit.hears(to, lane, message.to_vec()), &vouchers)
+            }
             None => answer,
         };
         // The caller may have given up.

@@ -29,6 +29,7 @@ mod staging;
 mod standstill;
 mod stores;
 mod story;
+mod strict;
 mod suites;
 mod timing;
 mod transfer;
@@ -38,6 +39,8 @@ mod withdrawals;
 mod world;
 
 use std::fmt;
+
+use symbolon_protocol::internal::strict::Strictness;
 
 use super::evaluation::checks::{self, Bug};
 use crate::invariants::{NO_FALSE_BLAME, NONCE_ONCE, USAGE_FIRST};
@@ -234,6 +237,14 @@ scenarios! {
     StaleFolder("stale-folder") => restore::play(Some(Bug::StaleFolder)), fails with checks::RESTORED_WHOLE;
     /// An RSA key is generated while nodes crash, and no seed reaches a disk.
     RsaGeneration("rsa-generation") => rsa_generation::play();
+    /// A strict cluster makes and refreshes a key, restarts a node, adds one through a snapshot, and excludes a voter.
+    StrictStory("strict-story") => strict::play_story();
+    /// An attacker who has the scalar of every identity tries each attack on a strict cluster. None may do harm.
+    BrokenCurve("broken-curve") => strict::play_attacks(Strictness::Strict);
+    /// The control: each of those attacks must do harm to a cluster that is not strict.
+    BrokenCurveControl("broken-curve-control") => strict::play_attacks(Strictness::Off);
+    /// The same attacker asks for a signature of a generated RSA key, in both kinds of cluster.
+    BrokenCurveRsa("broken-curve-rsa") => strict::play_rsa();
 }
 
 impl Scenario {

@@ -367,3 +367,19 @@ fn shares_are_checked_on_every_way_out() {
     let counts: Vec<u64> = report.split_whitespace().filter_map(|word| word.split_once('=')?.1.parse().ok()).collect();
     assert!(counts.len() == 3 && !counts.contains(&0), "{report}");
 }
+
+#[test]
+fn a_strict_cluster_relays_every_kind_of_statement() {
+    succeeds(Scenario::StrictStory, 2);
+}
+
+#[test]
+fn an_attacker_who_breaks_the_curve_harms_only_a_cluster_that_is_not_strict() {
+    succeeds(Scenario::BrokenCurve, 2);
+    succeeds(Scenario::BrokenCurveControl, 2);
+}
+
+#[test]
+fn an_attacker_who_breaks_the_curve_gets_no_rsa_signature_at_full_size() {
+    play(Scenario::BrokenCurveRsa.seed(0)).hash();
+}

@@ -15,7 +15,9 @@ use symbolon_protocol::internal::config::{Configuration, KeyConfiguration, Piece
 use symbolon_protocol::readiness::ProblemView;
 use symbolon_protocol::state::view::{KeyView, MembersView, StatusView};
 use symbolon_protocol::wire::{Wire, decode, encode};
+use symbolon_rpc::connect::vouched_channel;
 use symbolon_rpc::stream::{self, Replies};
+use symbolon_rpc::strict::Vouching;
 use symbolon_rpc::v1::symbolon_client::SymbolonClient;
 use symbolon_rpc::v1::symbolon_server::{Symbolon, SymbolonServer};
 use symbolon_rpc::v1::{
@@ -26,7 +28,6 @@ use symbolon_rpc::v1::{
 use symbolon_rpc::{serve, tls};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
-use tokio_rustls::TlsAcceptor;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
@@ -67,6 +68,8 @@ pub struct Lies {
     pub members_delay: Duration,
     /// In the report of a change.
     pub report: Option<fn(&mut Report)>,
+    /// In the whole reply to a change.
+    pub order: Option<fn(&mut OrderReply)>,
     /// Refuses to list the members.
     pub withholds_members: bool,
     /// Its answer to whoever asks for the genesis file.
@@ -117,11 +120,18 @@ impl Liar {
         let telling = Arc::new(Telling { lies: Mutex::default(), told: AtomicUsize::new(0), memory: Mutex::default() });
 
         let inside = runtime.enter();
-        let honest = SymbolonClient::new(serve::channel(honest.to_owned(), outward, CONNECT));
+        let honest = SymbolonClient::new(vouched_channel(
+            honest.to_owned(),
+            outward,
+            Vouching::of_client(genesis),
+            CONNECT,
+            drop,
+        ));
         let proxy = Proxy { honest: honest.max_decoding_message_size(REPLY_BYTES), telling: Arc::clone(&telling) };
         let listener = runtime.block_on(TcpListener::bind(address)).expect("a free port");
         let limits = serve::AcceptLimits { max_connections: 64, max_per_ip: 64, handshake_timeout: CONNECT };
-        let connections = serve::incoming(listener, TlsAcceptor::from(inward), limits);
+        let connections =
+            serve::incoming(listener, serve::Acceptor::new(inward, Vouching::of_node(genesis, identity)), limits);
         let server = serve::server().add_service(SymbolonServer::new(proxy)).serve_with_incoming(connections);
         drop(runtime.spawn(server));
         drop(inside);
@@ -195,6 +205,7 @@ impl Symbolon for Proxy {
         if let Some(report) = falsified(&reply.barrier, self.telling.lies.lock().expect("a sound lie").report) {
             reply.barrier = report.into();
         }
+        self.telling.lies.lock().expect("a sound lie").order.inspect(|lie| lie(&mut reply));
         Ok(Response::new(reply))
     }
     async fn sign(&self, request: Request<SignCall>) -> Answer<SignReply> {

@@ -66,6 +66,7 @@ mod split;
 mod ssh;
 mod startup;
 mod story;
+mod strict;
 mod suites;
 mod threads;
 mod tour;

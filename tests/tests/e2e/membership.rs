@@ -14,7 +14,7 @@ use serde_json::Value;
 use symbolon_protocol::genesis::Enrolment;
 use symbolon_tests::{Cli, Cluster, PATIENCE, assert_signs, eventually, wait_until};
 
-use self::newcomer::Newcomer;
+pub(crate) use self::newcomer::Newcomer;
 
 /// How long something is watched that must not happen.
 const MOMENT: Duration = Duration::from_secs(5);
@@ -30,7 +30,7 @@ fn member(cli: &Cli, name: &str) -> Option<Value> {
 
 /// Waits until a node is a member that answers, and Raft has the voters that it is to have.
 #[track_caller]
-fn wait_member(cli: &Cli, name: &str) {
+pub(crate) fn wait_member(cli: &Cli, name: &str) {
     wait_until("the new node to be there and Raft to have moved", PATIENCE, || {
         let view = members(cli);
         let there =
@@ -40,7 +40,7 @@ fn wait_member(cli: &Cli, name: &str) {
 }
 
 /// Adds a node as a voter and starts it.
-fn join(cluster: &Cluster, node: &mut Newcomer, id: &str) {
+pub(crate) fn join(cluster: &Cluster, node: &mut Newcomer, id: &str) {
     let ticket = node.ticket();
     cluster.cli().ok(&["member", "add", &node.line, "--id", id, "--ticket", ticket.to_str().unwrap()]);
     node.start(Some(&ticket));

@@ -30,7 +30,7 @@ fn a_key_signs_and_is_revoked_only_with_a_second_factor() {
     let with_file = cli.with("SYMBOLON_SECOND_FACTOR", &file);
     assert_eq!(with_file.sign("root", b"x").exits(3).error_code(), "second_factor_needed");
     let key = identity.public().to_string();
-    cli.ok(&["client", "credential", "add", "admin", "--public-key", &key]);
+    cli.ok(&["client", "credential", "add", "admin", "--public-key", &format!("{}.pub", file.display())]);
     assert_signs(&with_file, "root", &public, b"with a second key file");
 
     // A security key that an agent has.

@@ -34,6 +34,8 @@ enum Step<'a> {
     LoginWithKey,
     /// Where the people of a role sign in.
     Issuer(&'a str),
+    /// `symbolon login` asks which kind of identity the cluster needs.
+    Genesis,
     /// The two calls of `vault login -method=oidc`.
     BeginSignIn,
     FinishSignIn,
@@ -75,6 +77,7 @@ impl<'a> Anonymous<'a> {
         };
         let (step, mount) = match (verb, below) {
             (Verb::Write, ["symbolon", "login"]) => (Step::LoginWithKey, &[][..]),
+            (Verb::Read, ["symbolon", "genesis"]) => (Step::Genesis, &[][..]),
             (Verb::Read, ["symbolon", "role", role]) => (Step::Issuer(role), &[][..]),
             // It writes a role of that name.
             (Verb::Write, [_, .., "role", "login"]) if has_token => return None,
@@ -115,7 +118,7 @@ impl<'a> Anonymous<'a> {
             Step::Login if body.get("role_id").is_some() => logins::WITH_SECRET_ID.admit(body),
             Step::Login => logins::WITH_TOKEN.admit(body),
             Step::LoginWithKey => logins::WITH_KEY.admit(body),
-            Step::Issuer(_) => logins::ISSUER.admit(request.query()),
+            Step::Genesis | Step::Issuer(_) => logins::BEFORE_LOGIN.admit(request.query()),
             Step::BeginSignIn => logins::BEGIN_SIGN_IN.admit(body),
             Step::FinishSignIn => logins::FINISH_SIGN_IN.admit(request.query()),
         };
@@ -132,7 +135,9 @@ impl<'a> Anonymous<'a> {
             None | Some("") => bad(format!("missing {name}")),
             Some(text) => Ok(text),
         };
+        let genesis = || data(json!({"genesis": broker()?.minter().owner().client().trust().genesis().to_file()}));
         match self.step {
+            Step::Genesis => genesis(),
             Step::Issuer(role) => {
                 let rule = broker()?.token_rule(peer, role).await?;
                 data(json!({"issuer": rule.issuer, "client_id": rule.audience}))
@@ -145,7 +150,7 @@ impl<'a> Anonymous<'a> {
                     Login { nonce: Nonce::IfAny(&nonce), ..Login::new(peer, text("role")?, text("credential")?) };
                 broker()?.open(&login, key).await?;
                 audit::note(|entry| entry.issued = Some(key.public.to_string()));
-                data(json!({"genesis": broker()?.minter().owner().client().trust().genesis().to_file()}))
+                genesis()
             }
             Step::Login => {
                 let is_app_role = fields.get("role_id").is_some();

@@ -30,6 +30,8 @@ pub(crate) const FINISH_SIGN_IN: Table = Table {
 pub(crate) const WITH_KEY: Table =
     Table { endpoints: &["POST auth/symbolon/login"], rows: &[Applied("role credential session_key")] };
 
-pub(crate) const ISSUER: Table = Table { endpoints: &["GET auth/symbolon/role/{name}"], rows: &[] };
+pub(crate) const BEFORE_LOGIN: Table =
+    Table { endpoints: &["GET auth/symbolon/role/{name}", "GET auth/symbolon/genesis"], rows: &[] };
 
-pub(super) const TABLES: &[Table] = &[WITH_SECRET_ID, WITH_TOKEN, BEGIN_SIGN_IN, FINISH_SIGN_IN, WITH_KEY, ISSUER];
+pub(super) const TABLES: &[Table] =
+    &[WITH_SECRET_ID, WITH_TOKEN, BEGIN_SIGN_IN, FINISH_SIGN_IN, WITH_KEY, BEFORE_LOGIN];

@@ -3,8 +3,10 @@
 use symbolon_client::RemovedClient;
 use symbolon_client::format::parse_public;
 use symbolon_client::{Client, DataRole, Error};
+use symbolon_files::public_key::split_opening;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::internal::strict::{Strictness, is_opening_of};
 use symbolon_protocol::request::{Grant, Role};
 use symbolon_protocol::state::records::ClientRecord;
 
@@ -48,4 +50,17 @@ pub(crate) fn read_public_key<K>(text: &str, parse: impl FnOnce(&[u8]) -> Result
         Error::new(ErrorCode::InvalidArgument, message).with_hint(HINT)
     };
     Ok(parse(&bytes).map_err(wrong)?)
+}
+
+/// In a strict cluster, refuses a public key that is given without the proof that it commits to an ML-DSA key. One that
+/// does not could never act, and would lock its client out.
+pub(crate) fn check_committing(client: &Client, key: &PublicKey, text: &str) -> Done {
+    let bytes = files::key_or_file(text)?;
+    let has_opening = split_opening(&String::from_utf8_lossy(&bytes)).1.is_some_and(|text| is_opening_of(text, key));
+    if has_opening || !Strictness::of(client.trust().genesis()).is_strict() {
+        return Ok(());
+    }
+    let message = "this cluster is strict, and the public key alone does not show that it commits to an ML-DSA key";
+    let hint = "give the .pub file of an identity from `symbolon identity new --strict`";
+    Err(Error::new(ErrorCode::InvalidArgument, message).with_hint(hint).into())
 }

@@ -93,7 +93,10 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     let profile = args.save_as.as_ref().unwrap_or(&args.role).to_string();
     let connection = connection_for(context, &profile)?;
     let expected = expected_cluster(context, &connection)?;
-    let strictness = expected.as_ref().map(Strictness::of).unwrap_or_default();
+    let strictness = match &expected {
+        Some(genesis) => Strictness::of(genesis),
+        None => strictness_behind_agent(&args).await,
+    };
     let expected = expected.map(|genesis| genesis.cluster_id());
     let identity = strictness.generate(&mut OsRng);
     let credential = match &args.token_file {
@@ -111,7 +114,7 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
         let hint = "check --agent; for another cluster, give its --genesis or choose another profile with --save-as";
         return Err(Error::new(ErrorCode::WrongCluster, message).with_hint(hint).into());
     }
-    if Strictness::of(&genesis) != strictness {
+    if Strictness::of(&genesis).is_strict() && !strictness.is_strict() {
         let message = "the agent serves a strict cluster, whose sessions need another kind of identity";
         let hint = "log in again with --genesis, and the cluster's genesis file from its administrators";
         return Err(Error::new(ErrorCode::InvalidArgument, message).with_hint(hint).into());
@@ -122,6 +125,14 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
         context.out.note(&format!("add `--profile {profile}` to commands to use this session"));
     }
     Ok(())
+}
+
+/// Whether the agent's cluster is strict. An agent that is too old to say serves none that is, and the login itself
+/// reports any other failure.
+async fn strictness_behind_agent(args: &Args) -> Strictness {
+    let answer = ask_agent::<Opened>(args, "genesis", None).await.ok();
+    let genesis = answer.and_then(|answer| Genesis::parse_file(&answer.genesis).ok());
+    genesis.as_ref().map(Strictness::of).unwrap_or_default()
 }
 
 /// The genesis file that was given, or else that of the profile's last login.

@@ -173,8 +173,11 @@ impl<P: Platform> PeerRouter<P> {
                 charge(limits::PEER_CALLS / requests)?;
                 let answer = self.evaluations.answer_envelope(from, call).await?;
                 Ok(match &answer {
-                    HolderAnswer::Decided { reply: Some(reply), .. } => wrap(encode(&answer), &reply.vouchers),
-                    HolderAnswer::Decided { reply: None, .. } | HolderAnswer::Refused(_) => encode(&answer),
+                    // A node with a committing identity has such a voucher in any cluster.
+                    HolderAnswer::Decided { reply: Some(reply), .. } if self.cx.vouchers.is_strict() => {
+                        wrap(encode(&answer), &reply.vouchers)
+                    }
+                    HolderAnswer::Decided { .. } | HolderAnswer::Refused(_) => encode(&answer),
                 })
             }
             PeerCall::Multiparty(call) => {
@@ -215,6 +218,7 @@ impl<P: Platform> PeerRouter<P> {
         if !self.cx.vouchers.is_strict() {
             return Ok(Vouchers::default());
         }
+        lock(&self.limiter).charge_vouchers(from, self.cx.boot_ms(), offered.len())?;
         self.cx.vouchers.accept(&signatures_of_call(&self.cx.tables, from, call).or_stop(&self.cx)??, offered)
     }
 

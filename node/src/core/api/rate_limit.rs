@@ -14,6 +14,8 @@ use crate::core::types::Lane;
 
 /// The number of bytes of an answer that are charged as one call.
 const BYTES_PER_CALL: usize = 1024;
+/// How many calls the check of a voucher is charged as.
+const CALLS_PER_VOUCHER: u32 = 20;
 
 /// The budget that each key has spent in the current second of the boot clock.
 #[derive(Debug)]
@@ -39,6 +41,12 @@ impl RateLimiter {
             _ => PEER_CALLS,
         };
         self.charge((from, Lane::Work), now_ms, per_second)
+    }
+
+    /// Charges for the vouchers of a call, before any is checked. The first is part of the call's own price.
+    pub(crate) fn charge_vouchers(&mut self, from: NodeId, now_ms: u64, vouchers: usize) -> Result<(), Refusal> {
+        let calls = u32::try_from(vouchers.saturating_sub(1)).unwrap_or(u32::MAX).saturating_mul(CALLS_PER_VOUCHER);
+        self.charge((from, Lane::Work), now_ms, PEER_CALLS.checked_div(calls).unwrap_or(u32::MAX))
     }
 
     /// Charges for the size of an answer. It is sent regardless; later calls pay for it.

@@ -231,7 +231,9 @@ impl<P: Platform> Barriers<P> {
         let tables = self.cx.tables();
         let endorsements = links::endorsements_beside(&tables, index, &signers(&positions))?;
         let mut vouchers: Vouchers = vouchers.values().flat_map(Vouchers::iter).collect();
-        vouchers.merge(&link_vouchers(&tables, endorsements.iter().map(|endorsement| endorsement.version))?);
+        for endorsement in endorsements.iter().filter(|_| self.cx.vouchers.is_strict()) {
+            vouchers.merge(&link_vouchers(&tables, endorsement.version)?.listing([&endorsement.signature]));
+        }
         let place_of = |entry: &Placed| entry.place(&tables, positions.iter().map(|signed| signed.position.applied));
         let report = Report {
             index,

@@ -1,13 +1,13 @@
 //! The vouchers of the positions that nodes relay to each other in a strict cluster (`docs/spec/strict.md`, Relayed
 //! statements).
 //!
-//! A relayed position can exclude its voter for good, so it counts only with its voucher. It matters only if it
-//! conflicts with something, so a node sends those vouchers only once it has seen a conflict itself.
+//! A relayed position can exclude its voter for good, so it counts only with its voucher. Every poll has those
+//! vouchers, because its receiver may see a conflict that its sender cannot.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 
-use symbolon_protocol::fresh::{Equivocation, SignedPosition};
+use symbolon_protocol::fresh::{Equivocation, Position, SignedPosition};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::internal::strict::{Signed, Vouchers};
 use symbolon_protocol::limits;
@@ -24,8 +24,8 @@ use crate::store::{Column, Store as _};
 pub(super) struct Gossip<P: Platform> {
     cx: Arc<NodeContext<P>>,
     members: Arc<Members<P>>,
-    /// The vouchers of each voter's latest positions, oldest first.
-    recent: Mutex<BTreeMap<NodeId, VecDeque<Vouchers>>>,
+    /// The vouchers of the positions that the lease remembers of each voter, oldest first.
+    recent: Mutex<BTreeMap<NodeId, VecDeque<(Position, Vouchers)>>>,
     /// The vouchers of all proofs of equivocation.
     of_proofs: Mutex<Vouchers>,
 }
@@ -56,18 +56,22 @@ impl<P: Platform> Gossip<P> {
         vouchers.filter(|vouchers| !vouchers.is_empty())
     }
 
-    /// Keeps the voucher of a position that a voter has sent itself.
-    pub(super) fn keep(&self, voter: NodeId, vouchers: Vouchers) {
-        if vouchers.is_empty() {
+    /// Keeps the voucher of a position that `voter` has sent, for as long as the lease keeps the position: one for each
+    /// index, and both of two that conflict.
+    pub(super) fn keep(&self, voter: NodeId, signed: &SignedPosition, vouchers: Vouchers) {
+        let position = signed.position;
+        let is_valid = || self.members.key_of(voter).is_some_and(|key| signed.verifies(&key, &self.cx.cluster));
+        if vouchers.is_empty() || position.node != voter || !is_valid() {
             return;
         }
         let mut recent = lock(&self.recent);
         recent.retain(|node, _| self.members.key_of(*node).is_some());
         let of_voter = recent.entry(voter).or_default();
-        if of_voter.len() == limits::POSITIONS_KEPT {
+        of_voter.retain(|(earlier, _)| earlier.applied != position.applied || earlier.contradicts(&position));
+        if of_voter.len() > limits::POSITIONS_KEPT {
             of_voter.pop_front();
         }
-        of_voter.push_back(vouchers);
+        of_voter.push_back((position, vouchers));
     }
 
     /// Stores the vouchers of a proof, with which other nodes believe it too.

@@ -136,7 +136,7 @@ impl<P: Platform> LeaseKeeper<P> {
     /// A trusted position is stored durably, so that a later rollback of that node is detected.
     pub(super) async fn record_position(self: &Arc<Self>, answer: &VouchedPosition) -> Option<PositionTrust> {
         let VouchedPosition { signed, vouchers } = answer;
-        self.gossip.keep(signed.position.node, vouchers.clone());
+        self.gossip.keep(signed.position.node, signed, vouchers.clone());
         let trusted = self.with_lease(|lease, _| Ok(lease.compare_one(signed)))?;
         if trusted && signed.position.node != self.cx.me {
             self.boots
@@ -336,8 +336,7 @@ impl<P: Platform> LeaseKeeper<P> {
             Ok(lease.ask(now, nonce))
         });
         let Some(question) = question else { return };
-        let has_seen_conflict = !lock(&self.lease).parted().is_empty();
-        let vouchers = self.gossip.vouchers(if has_seen_conflict { &question.seen } else { &[] });
+        let vouchers = self.gossip.vouchers(&question.seen);
         let call = wrap(encode(&WorkCall::Position(question)), &vouchers);
         for node in others {
             let this = Arc::clone(self);
@@ -347,7 +346,7 @@ impl<P: Platform> LeaseKeeper<P> {
                     this.peers.exchange(node, call, REPLY_TIMEOUT).await
                     && let Some(vouchers) = this.gossip.accept(&answer, &offered)
                 {
-                    this.gossip.keep(node, vouchers);
+                    this.gossip.keep(node, &answer, vouchers);
                     this.on_position(node, &answer);
                 }
             });

@@ -24,6 +24,16 @@ use crate::store::Store;
 const TOO_OLD: &str = "this cluster is strict, and this client is too old for that: install release 0.5.0 or later, and \
                        register an identity from `symbolon identity new --strict`";
 
+/// The most vouchers of a call: one by the client's identity, and one by its second factor.
+const CALL_VOUCHERS: usize = 2;
+
+fn decode_vouchers(field: &[u8]) -> Result<Vouchers, Refusal> {
+    match Vouchers::from_field(field)? {
+        vouchers if vouchers.len() <= CALL_VOUCHERS => Ok(vouchers),
+        _ => Err(Refusal::new(ErrorCode::TooLarge, format!("a call has at most {CALL_VOUCHERS} vouchers"))),
+    }
+}
+
 impl<C: NodeTypes, T: Transport, S: Store, E: Environment> ClientService<C, T, S, E> {
     /// The account of a call's connection. A strict cluster serves signed requests only where the client has checked
     /// that it talks to this node.
@@ -52,8 +62,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> ClientService<C, T, S
         if !self.core.is_strict() {
             return Ok(Vouchers::default());
         }
-        let offered = Vouchers::from_field(offered).map_err(Refusal::from);
-        let accepted = offered.and_then(|offered| self.core.accept_vouchers(&signatures(), &offered));
+        let accepted = decode_vouchers(offered).and_then(|offered| self.core.accept_vouchers(&signatures(), &offered));
         accepted.map_err(|refusal| {
             tracing::info!(code = %refusal.code, message = %refusal.message, "request refused");
             to_status(&refusal)

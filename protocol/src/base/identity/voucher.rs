@@ -71,7 +71,7 @@ pub enum VoucherError {
 impl fmt::Display for VoucherError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::ForeignSignature => f.write_str("an identity vouches only for signatures that it has just made"),
+            Self::ForeignSignature => f.write_str("the identity has not made this signature, or made it too long ago"),
             Self::SignatureCount => write!(f, "a voucher covers 1 to {VOUCHER_SIGNATURES} signatures"),
             Self::Library => f.write_str("the ML-DSA library failed to sign"),
             Self::OtherIdentity => f.write_str("the voucher belongs to another identity"),
@@ -93,8 +93,8 @@ pub struct Voucher {
     opening: Opening,
     signatures: BTreeSet<Signature>,
     ml_dsa_signature: [u8; SIGNATURE_BYTES],
-    /// The identity and cluster for which it has been found valid. It is not encoded.
-    valid_for: OnceLock<(PublicKey, ClusterId)>,
+    /// The result of its first check, with the identity and cluster of that check. It is not encoded.
+    checked: OnceLock<((PublicKey, ClusterId), Result<(), VoucherError>)>,
 }
 impl_fmt!(Debug for Voucher, |this| "Voucher({} signatures)", this.signatures.len());
 
@@ -109,7 +109,7 @@ impl Wire for Voucher {
             opening: Wire::take(r)?,
             signatures: Wire::take(r)?,
             ml_dsa_signature: Wire::take(r)?,
-            valid_for: OnceLock::new(),
+            checked: OnceLock::new(),
         })
     }
 }
@@ -138,8 +138,8 @@ impl Voucher {
         let signatures = own.iter().map(|own| own.signature).collect();
         let message = message(&identity, cluster, &signatures)?;
         let ml_dsa_signature = key.ml_dsa.sign(&message).ok_or(VoucherError::Library)?;
-        let valid_for = OnceLock::from((identity, *cluster));
-        Ok(Arc::new(Self { opening: key.opening().clone(), signatures, ml_dsa_signature, valid_for }))
+        let checked = OnceLock::from(((identity, *cluster), Ok(())));
+        Ok(Arc::new(Self { opening: key.opening().clone(), signatures, ml_dsa_signature, checked }))
     }
 
     /// The signatures that the voucher lists, whether or not it is valid.
@@ -153,8 +153,8 @@ impl Voucher {
     /// # Errors
     /// [`VoucherError::OtherIdentity`], [`VoucherError::SignatureCount`] and [`VoucherError::Invalid`].
     pub fn verify(&self, identity: &PublicKey, cluster: &ClusterId) -> Result<(), VoucherError> {
-        if self.valid_for.get() == Some(&(*identity, *cluster)) {
-            return Ok(());
+        if let Some((_, result)) = self.checked.get().filter(|(subject, _)| *subject == (*identity, *cluster)) {
+            return *result;
         }
         let id = tagged_hash(TAG, &joined!(identity, cluster, self));
         let mut result = Ok(());
@@ -162,9 +162,7 @@ impl Voucher {
             result = self.verify_anew(identity, cluster);
             result.ok()
         });
-        if result.is_ok() {
-            self.valid_for.get_or_init(|| (*identity, *cluster));
-        }
+        self.checked.get_or_init(|| ((*identity, *cluster), result));
         result
     }
 
@@ -210,6 +208,12 @@ impl Vouchers {
         if self.is_empty() { Vec::new() } else { encode(self) }
     }
 
+    /// How many there are.
+    #[must_use]
+    pub const fn len(&self) -> usize {
+        self.0.len()
+    }
+
     /// Whether there are none.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
@@ -233,10 +237,20 @@ impl Vouchers {
         others.iter().for_each(|voucher| self.add(voucher));
     }
 
-    /// The valid voucher for a signature. Only the first that lists it is tried, which bounds the work.
+    /// The first voucher that lists each of these signatures, whether or not it is valid.
+    #[must_use]
+    pub fn listing<'a>(&self, signatures: impl IntoIterator<Item = &'a Signature>) -> Self {
+        signatures.into_iter().filter_map(|signature| self.first_listing(signature)).collect()
+    }
+
+    fn first_listing(&self, signature: &Signature) -> Option<&Arc<Voucher>> {
+        self.0.iter().find(|voucher| voucher.signatures.contains(signature))
+    }
+
+    /// The valid voucher for a signature. Only the first that lists it is tried.
     #[must_use]
     pub fn find(&self, cluster: &ClusterId, Signed { signer, signature }: &Signed) -> Option<&Arc<Voucher>> {
-        let first = self.0.iter().find(|voucher| voucher.signatures.contains(signature))?;
+        let first = self.first_listing(signature)?;
         first.verify(signer, cluster).is_ok().then_some(first)
     }
 

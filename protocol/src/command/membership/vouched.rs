@@ -14,7 +14,7 @@ use crate::format::v5::strictness::Strictness;
 const TICKET_HEAD: &str = "symbolon-ticket-v2";
 
 /// Drops the heads of a link that lack a voucher. Returns the vouchers for its requester and for the remaining heads.
-pub(super) fn keep(
+pub(super) fn retain_vouched_heads(
     link: &mut Link,
     cluster: &ClusterId,
     voters: &BTreeMap<NodeId, PublicKey>,

@@ -1,6 +1,10 @@
 //! What a strict cluster adds to `apply`: entries need vouchers, links keep theirs, and some commands are refused
 //! (`docs/spec/strict.md`).
 
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests;
+
 use std::collections::BTreeSet;
 
 use super::links::LinkRecord;
@@ -26,6 +30,7 @@ use crate::format::v1::outcome::Outcome;
 use crate::model::settings::Setting;
 use crate::sharing::generate::Vote;
 use crate::sharing::redistribute::DealingVote;
+use crate::state::access::proposals::ProposalRecord;
 use crate::state::{Stop, split_stop};
 
 /// The identity of a node that is or was a member.
@@ -46,7 +51,8 @@ pub(crate) fn of_nodes(
 ) -> Result<Vec<Signed>, Stop> {
     let mut signed = Vec::new();
     for (node, signature) in signatures {
-        let signer = identity_of(tables, node)?.ok_or_else(|| unvouched(format!("node {node} is no member")))?;
+        let signer = identity_of(tables, node)?
+            .ok_or_else(|| unvouched(format!("node {node} is not a member, and never was")))?;
         signed.push(Signed { signer, signature });
     }
     Ok(signed)
@@ -137,16 +143,12 @@ pub fn check_strict_command(command: &Command) -> Result<(), Refusal> {
     Err(Refusal::new(ErrorCode::Unsupported, message))
 }
 
-/// The vouchers of the links that created these membership versions.
+/// The vouchers of the link that created a membership version: the requester's, and those of all its endorsements.
 ///
 /// # Errors
 /// [`StoreFault`] when the tables cannot be read.
-pub fn link_vouchers(tables: &impl Tables, versions: impl IntoIterator<Item = u64>) -> Result<Vouchers, StoreFault> {
-    let mut all = Vouchers::default();
-    for version in BTreeSet::from_iter(versions) {
-        all.merge(&read(tables, &schema::link_vouchers(version))?.unwrap_or_default());
-    }
-    Ok(all)
+pub fn link_vouchers(tables: &impl Tables, version: u64) -> Result<Vouchers, StoreFault> {
+    Ok(read(tables, &schema::link_vouchers(version))?.unwrap_or_default())
 }
 
 /// Stores the vouchers of an applied entry, if a link needs them now or may later.
@@ -157,18 +159,22 @@ pub(crate) fn keep_vouchers(
     outcome: &Outcome,
 ) -> Result<(), StoreFault> {
     match (payload, outcome) {
-        (Payload::Request(request), Outcome::Waiting { proposal })
-            if *proposal == request.digest() && may_change_membership(request) =>
-        {
-            tables.put(schema::proposal_vouchers(proposal), &of_requester(vouchers));
+        (Payload::Request(request), Outcome::Waiting { proposal }) if may_change_membership(request) => {
+            // The same body may come again with another signature. The proposal keeps the first.
+            let Some(stored) = read::<ProposalRecord>(tables, &schema::proposal(proposal))? else { return Ok(()) };
+            let needed = of_requester(&stored.request, vouchers);
+            if !needed.is_empty() {
+                tables.put(schema::proposal_vouchers(proposal), &needed);
+            }
             forget_ended_proposals(tables)
         }
-        (Payload::Request(request), Outcome::MembershipChanged { version, request: changing, .. })
+        (Payload::Request(_), Outcome::MembershipChanged { version, request: changing, .. })
             if tables.get(&schema::link_vouchers(*version))?.is_none() =>
         {
-            let proposed = read(tables, &schema::proposal_vouchers(changing))?;
-            let own = (request.digest() == *changing).then(|| of_requester(vouchers));
-            tables.put(schema::link_vouchers(*version), &own.or(proposed).unwrap_or_default());
+            let Some(link) = read::<LinkRecord>(tables, &schema::link(*version))? else { return Ok(()) };
+            let mut known: Vouchers = read(tables, &schema::proposal_vouchers(changing))?.unwrap_or_default();
+            known.merge(vouchers);
+            tables.put(schema::link_vouchers(*version), &of_requester(&link.request, &known));
             tables.remove(schema::proposal_vouchers(changing));
             Ok(())
         }
@@ -177,9 +183,9 @@ pub(crate) fn keep_vouchers(
     }
 }
 
-/// The first voucher of a request's entry. A link needs none for a second factor.
-fn of_requester(vouchers: &Vouchers) -> Vouchers {
-    vouchers.iter().take(1).collect()
+/// The voucher for the requester's signature, among checked ones. A link needs none for a second factor.
+fn of_requester(request: &SignedRequest, vouchers: &Vouchers) -> Vouchers {
+    vouchers.listing(request.signatures.iter().take(1).map(|by| &by.signature))
 }
 
 fn may_change_membership(request: &SignedRequest) -> bool {
@@ -215,13 +221,13 @@ fn keep_endorsement(
     vouchers: &Vouchers,
 ) -> Result<(), StoreFault> {
     let Some(link) = read::<LinkRecord>(tables, &schema::link(*version))? else { return Ok(()) };
-    let stored = link_vouchers(tables, [*version])?;
+    let stored = link_vouchers(tables, *version)?;
     if link.heads.get(node) != Some(signature) || stored.iter().any(|one| one.signatures().contains(signature)) {
         return Ok(());
     }
-    let in_link =
-        BTreeSet::from_iter(link.heads.values().chain(link.request.signatures.iter().map(|by| &by.signature)));
-    let needed = stored.iter().filter(|one| one.signatures().iter().any(|listed| in_link.contains(listed)));
-    tables.put(schema::link_vouchers(*version), &needed.chain(vouchers.iter()).collect::<Vouchers>());
+    let mut needed = of_requester(&link.request, &stored);
+    needed.merge(&stored.listing(link.heads.values()));
+    needed.merge(vouchers);
+    tables.put(schema::link_vouchers(*version), &needed);
     Ok(())
 }

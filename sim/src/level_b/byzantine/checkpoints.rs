@@ -20,6 +20,7 @@ use symbolon_protocol::wire::{Bytes, decode, encode};
 use super::refused;
 use crate::level_b::network::Deceit;
 use crate::level_b::store::SimStore;
+use std::sync::Arc;
 
 /// What the keys of a node's own checkpoint begin with, in their column; its index and the number of a chunk follow.
 const CHUNKS: &[u8] = b"ca";
@@ -83,7 +84,7 @@ pub(crate) struct Corrupts {
     /// It.
     pub(crate) me: NodeId,
     /// For whom it signs; for itself at least.
-    pub(crate) keys: BTreeMap<NodeId, Identity>,
+    pub(crate) keys: BTreeMap<NodeId, Arc<Identity>>,
     /// The cluster.
     pub(crate) cluster: ClusterId,
     /// Where its checkpoints are.

@@ -1,7 +1,7 @@
 //! A leader and voters that lie, over the real codec: see [`byzantine`](crate::level_b::byzantine). Nothing that they
 //! say counts where it must not, and whatever they do the others go on.
 
-mod throne;
+pub(super) mod throne;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -127,9 +127,9 @@ async fn tell(world: &Keyed, lie: Lie, forges: bool) -> Result<(), String> {
 }
 
 /// For whom a Byzantine node signs: itself, or everybody.
-fn keys(world: &Keyed, me: NodeId, forges: bool) -> Result<BTreeMap<NodeId, Identity>, String> {
+fn keys(world: &Keyed, me: NodeId, forges: bool) -> Result<BTreeMap<NodeId, Arc<Identity>>, String> {
     let signs = world.cluster.members().into_iter().filter(|node| *node == me || forges);
-    signs.map(|node| Ok((node, world.cluster.identity(node)?))).collect()
+    signs.map(|node| Ok((node, Arc::new(world.cluster.identity(node)?)))).collect()
 }
 
 fn voters(world: &Keyed) -> Vec<NodeId> {
@@ -314,7 +314,7 @@ fn forger(world: &Keyed, leader: NodeId, forgery: Forgery, forges: bool) -> Resu
     })
 }
 
-async fn tell_two_histories(world: &Keyed) -> Result<(), String> {
+pub(super) async fn tell_two_histories(world: &Keyed) -> Result<(), String> {
     let cluster = &world.cluster;
     let byzantine = world.chance.pick(&voters(world))?;
     let others = cluster.others(&[byzantine]);

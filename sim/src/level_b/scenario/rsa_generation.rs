@@ -114,7 +114,7 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
 }
 
 /// Asks for the key, and leaves once the log has it.
-async fn begin(world: &World, on: NodeId) -> Result<KeyId, String> {
+pub(super) async fn begin(world: &World, on: NodeId) -> Result<KeyId, String> {
     let name = name("release")?;
     let row = replicated::key_name(&name);
     let plan = plan(world.cluster.members(), 2)?;

@@ -215,6 +215,7 @@ impl Keyed {
     /// Asks one node once, verifies the signature, and returns the signers.
     pub(super) async fn ask(&self, on: NodeId, request: SignedRequest) -> Result<Result<Vec<NodeId>, Refusal>, String> {
         let disk = self.cluster.node(on)?.store;
+        let _vouchers = self.client.present(on, &request)?;
         let sent = request.clone();
         let asked = |core: SimCore| async move { core.coordinate_multiparty(sent, &[Bytes(MESSAGE.to_vec())]).await };
         let signed = match self.cluster.served(on, "a signature", asked).await? {

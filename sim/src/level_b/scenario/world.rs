@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use symbolon_protocol::certificate::KeyCertificate;
 use symbolon_protocol::id::{KeyId, NodeId};
+use symbolon_protocol::internal::strict::Strictness;
 use symbolon_protocol::request::{Action, KeyPolicy};
 
 use super::keys::until_healed;
@@ -26,7 +27,12 @@ pub(super) type Keyed = World<KeyCertificate>;
 impl World {
     /// Writes genesis. No node runs yet.
     pub(super) fn found(seed: u64, shape: Shape) -> Result<Self, String> {
-        let cluster = Rc::new(Cluster::found(seed, shape)?);
+        Self::found_with(seed, shape, Strictness::Off)
+    }
+
+    /// The same for a cluster that may be strict.
+    pub(super) fn found_with(seed: u64, shape: Shape, strictness: Strictness) -> Result<Self, String> {
+        let cluster = Rc::new(Cluster::found(seed, shape, strictness)?);
         let client = Client::new(seed, Rc::clone(&cluster));
         Ok(Self { cluster, client, chance: SharedRng::new(derive(seed, "scenario", &[])), key: () })
     }

@@ -4,26 +4,32 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use symbolon_protocol::internal::strict::Strictness;
 use symbolon_tests::{Cluster, PATIENCE, binary, run, say};
 
 /// A node that is no member in genesis. It ends when it is dropped.
-pub(super) struct Newcomer {
+pub(crate) struct Newcomer {
     pub(super) name: String,
     pub(super) directory: PathBuf,
-    pub(super) client_address: String,
-    pub(super) line: String,
+    pub(crate) client_address: String,
+    pub(crate) line: String,
     child: Option<Child>,
 }
 
 impl Newcomer {
     /// Sets the files of a node up; nothing runs.
-    pub(super) fn init(cluster: &Cluster, name: &str) -> Self {
+    pub(crate) fn init(cluster: &Cluster, name: &str) -> Self {
+        Self::init_with(cluster, name, if Strictness::of(cluster.genesis()).is_strict() { &["--strict"] } else { &[] })
+    }
+
+    /// The same with these further arguments of `symbolond init`.
+    pub(crate) fn init_with(cluster: &Cluster, name: &str, arguments: &[&str]) -> Self {
         let directory = cluster.root().join(name);
         let addresses = [cluster.free_address(), cluster.free_address()];
         let mut command = Command::new(binary("symbolond"));
         command.args(["init", "--name", name, "--peer", &addresses[0], "--client", &addresses[1]]);
         command.args(["--peer-bind", &addresses[0], "--client-bind", &addresses[1], "--zone", name, "--dir"]);
-        let output = run(command.arg(&directory), b"", PATIENCE).exits(0);
+        let output = run(command.arg(&directory).args(arguments), b"", PATIENCE).exits(0);
         fs::copy(cluster.cli().path("SYMBOLON_GENESIS"), directory.join("genesis")).unwrap();
         let line = output.text().trim().to_owned();
         let client_address = addresses[1].clone();
@@ -39,7 +45,7 @@ impl Newcomer {
     }
 
     /// Starts it; with the ticket, or with what it kept.
-    pub(super) fn start(&mut self, ticket: Option<&Path>) {
+    pub(crate) fn start(&mut self, ticket: Option<&Path>) {
         let log = File::options().create(true).append(true).open(self.directory.join("log")).unwrap();
         let mut command = Command::new(binary("symbolond"));
         command.arg("run").arg("--config").arg(self.config()).stdin(Stdio::null());

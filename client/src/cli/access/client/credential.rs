@@ -9,6 +9,7 @@ use symbolon_protocol::request::CredentialKind;
 
 use crate::cli::access::json;
 use crate::cli::common::clients::all;
+use crate::cli::common::clients::check_committing;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::enforcement::{BARRIER_DEADLINE, enforced};
 use crate::cli::common::out::{Done, fail};
@@ -57,6 +58,9 @@ async fn add(context: &Context, target: &Target) -> Done {
     let words = format!("has {} as a second credential", describe::credential(&kind));
     let client = context.client(DEADLINE).await?;
     let is_file = kind == CredentialKind::File;
+    if is_file {
+        check_committing(&client, &key, &target.public_key)?;
+    }
     let request = client.add_credential(&target.name, key, kind).await?;
     if is_file {
         context.out.warn(

@@ -21,7 +21,7 @@ use symbolon_protocol::state::records::ClientRecord;
 
 use self::roles::Assignment;
 use super::{approvers, change, exact, json, side_effects, tenancy};
-use crate::cli::common::clients::{all, public_key, role_name};
+use crate::cli::common::clients::{all, check_committing, public_key, role_name};
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::enforcement::{BARRIER_DEADLINE, enforced};
 use crate::cli::common::out::{Done, Stop, fail, usage};
@@ -134,7 +134,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
         }
         Command::RemoveRole { name, roles } => remove_roles(context, &name, &roles.assignments()?).await,
         Command::SetIdentity { name, public_key: key, overlap } => {
-            set_identity(context, &name, public_key(&key)?, overlap.unwrap_or_default()).await
+            set_identity(context, &name, &key, overlap.unwrap_or_default()).await
         }
         Command::Remove { name } => {
             let client = context.client(BARRIER_DEADLINE).await?;
@@ -246,8 +246,10 @@ async fn is_registered(client: &Client, name: &Name, key: PublicKey) -> bool {
     all(client).await.is_ok_and(|clients| clients.iter().any(|known| (&known.name, known.key) == (name, key)))
 }
 
-async fn set_identity(context: &Context, name: &Name, key: PublicKey, overlap: Duration) -> Done {
+async fn set_identity(context: &Context, name: &Name, given: &str, overlap: Duration) -> Done {
+    let key = public_key(given)?;
     let client = context.client(BARRIER_DEADLINE).await?;
+    check_committing(&client, &key, given)?;
     warn_if_removed(context, &client, key).await;
     // Not everybody who may change a client may list them, but only an administrator changes another.
     let listed = match all(&client).await {

@@ -227,8 +227,12 @@ impl Client {
     ///
     /// # Errors
     /// `permission_denied` unless this client planned the ceremony, `wrong_state` when another record was closed
-    /// before, and the [general errors](Client#the-error-table) of a change.
+    /// before, `unsupported` in a strict cluster, and the [general errors](Client#the-error-table) of a change.
     pub async fn close_ceremony(&self, file: &mut CeremonyFile) -> Result<(), Error> {
+        if self.trust().is_strict() {
+            let message = "a strict cluster cannot close a ceremony, since the record has no room for its vouchers";
+            return Err(Error::new(ErrorCode::Unsupported, message).with_hint("the key works without it"));
+        }
         let key = file.record.certificate.core.key;
         let digest = file.record.digest();
         let prepared = self.prepare_for(Action::CloseCeremony { record: digest }, key, VersionSelector::All)?;

@@ -159,7 +159,13 @@ impl Bootstrap {
             keyfile::create(&identity, &new).map_err(|error| error.with_hint(hint))?;
             new.public()
         } else {
-            keyfile::load(&identity)?.public()
+            let existing = keyfile::load(&identity)?;
+            if Strictness::of(&self.genesis).is_strict() && !Strictness::of_identity(&existing).is_strict() {
+                let message = format!("this cluster is strict, and {} commits to no ML-DSA key", show_path(&identity));
+                let hint = "choose another directory, or move that file and its .pub file away";
+                return Err(Error::new(ErrorCode::InvalidArgument, message).with_hint(hint));
+            }
+            existing.public()
         };
         if !has_genesis {
             let directory = DirBuilder::new().recursive(true).mode(0o700).create(genesis.with_file_name(""));

@@ -113,7 +113,7 @@ fn the_scalar_does_not_help_to_make_a_voucher() {
     let signatures = BTreeSet::from([forgery]);
     let ml_dsa_signature = key_of(&forger).ml_dsa.sign(&message(&public, &CLUSTER, &signatures).unwrap()).unwrap();
     let opening = key_of(&forger).opening().clone();
-    let by_forger = Voucher { opening, signatures, ml_dsa_signature, valid_for: OnceLock::new() };
+    let by_forger = Voucher { opening, signatures, ml_dsa_signature, checked: OnceLock::new() };
     // It would work if the tweak did not depend on the inner point.
     let scalar: Scalar = key_of(&identity).scalar();
     let solved = EdwardsPoint::mul_base(&(scalar - by_forger.opening.tweak())).compress().0;

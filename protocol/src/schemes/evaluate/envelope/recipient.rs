@@ -220,12 +220,14 @@ impl Proved {
         vouchers.find(cluster, &self.channel.1.agreement.signed_by(holder)).is_some()
     }
 
-    /// Whether the PRF values that [`Proved::combine`] takes come from a threshold of the certificate's own holders.
-    /// Whoever breaks the curve can make the verifying shares of any other nodes, or of fewer, interpolate to the key.
+    /// Whether the PRF values that [`Proved::combine`] takes come from a threshold of the certificate's own holders
+    /// that are still `members`. Whoever breaks the curve can make the verifying shares of any other nodes, or of fewer,
+    /// interpolate to the key.
     #[must_use]
-    pub fn has_certified_quorum(certified: &CertificateCore, proved: &[Self]) -> bool {
+    pub fn has_certified_quorum(certified: &CertificateCore, members: &[NodeId], proved: &[Self]) -> bool {
         Self::quorum(certified, proved).is_some_and(|(first, _)| {
-            let named = proved.iter().filter(|one| one.agrees_with(first) && certified.holders.contains(&one.node));
+            let is_named = |node| certified.holders.contains(node) && members.contains(node);
+            let named = proved.iter().filter(|one| one.agrees_with(first) && is_named(&one.node));
             named.count() >= certified.threshold.get()
         })
     }

@@ -31,7 +31,8 @@ use crate::schemes::evaluate::contribution::{ReplyKeyPair, ReplySecret};
 
 /// How long clients and holders keep a reply key, in milliseconds.
 pub const REPLY_KEY_MS: u64 = 300_000;
-/// The most reply keys that a holder keeps, at about 1.5 KiB each, or 5.5 KiB with a voucher. An evicted key is simply agreed again.
+/// The most reply keys that a holder keeps, at about 1.5 KiB each, or 5.5 KiB with a voucher.
+/// An evicted key is simply agreed again.
 const REPLY_KEYS: usize = 4_096;
 
 const OFFER: &str = "symbolon/evaluate/offer/v1";

@@ -72,7 +72,7 @@ pub(super) async fn lead_unelected(world: &Keyed, forges: bool) -> Result<(), St
         let ballot = Ballot { term: next.leader_id.term, leader: byzantine };
         let mut grants = keys(world, byzantine, forges)?;
         grants.remove(&byzantine);
-        let sign = |(node, key): (NodeId, Identity)| (node, ballot.sign(&key, &cluster.genesis.cluster_id()));
+        let sign = |(node, key): (NodeId, Arc<Identity>)| (node, ballot.sign(&key, &cluster.genesis.cluster_id()));
         let grants: Grants = grants.into_iter().map(sign).collect();
         for (number, to) in (0u64..).zip(world.chance.shuffled(&cluster.others(&[byzantine]))) {
             let entry = Entry { time_ms: cluster.now_ms() + number % 2, payload: Payload::Tick };
@@ -196,7 +196,7 @@ fn has_left(cluster: &Cluster, leader: NodeId) -> Result<bool, String> {
 }
 
 /// Where the log of a node ends, as far as it is applied.
-fn last_entry(cluster: &Cluster, on: NodeId) -> Result<RaftLogId, String> {
+pub(in crate::level_b::scenario) fn last_entry(cluster: &Cluster, on: NodeId) -> Result<RaftLogId, String> {
     let (_, entry) = cluster.log_after(on, None)?.pop_last().ok_or("its log is empty")?;
     Ok(unpack::<RaftEntry>(&entry).map_err(|e| e.to_string())?.log_id)
 }

@@ -1,0 +1,99 @@
+//! Strict clusters, as their users see them. `attacks` has the attacker who breaks the curve.
+
+mod attacks;
+
+use symbolon_tests::{Cluster, Shell};
+
+use crate::membership::{Newcomer, join, wait_member};
+use crate::suites::let_ann_approve;
+
+fn strict_cluster() -> Cluster {
+    Cluster::start_with(3, &["--strict"])
+}
+
+#[test]
+fn a_strict_cluster_serves_keys_secrets_and_audits_across_a_restart() {
+    let mut cluster = strict_cluster();
+    let sh = Shell::new(cluster.cli());
+    sh.ok("date >message; symbolon audit init
+           symbolon key create release;
+           symbolon key create data --purpose encrypt --post-quantum; symbolon key create secrets --purpose encrypt
+           symbolon encrypt data message --out message.age
+           printf %s 'correct horse' | symbolon secret put shop/password
+           symbolon key rotate data; symbolon key refresh release");
+    cluster.kill_all();
+    cluster.start_all();
+    sh.ok("symbolon sign release message --out signature; symbolon verify release message signature
+           symbolon decrypt message.age | cmp - message
+           test \"$(symbolon secret get shop/password)\" = 'correct horse'
+           symbolon key revoke release --reason retired
+           symbolon audit verify --cluster");
+    sh.fails(5, "revoked", "symbolon sign release message --out -");
+}
+
+#[test]
+fn a_member_joins_after_an_approval_and_a_new_client_follows() {
+    let cluster = strict_cluster();
+    let sh = Shell::new(cluster.cli());
+    cluster.release_key(2);
+    let_ann_approve(&sh, &["add member"]);
+    let mut fourth = Newcomer::init(&cluster, "node4");
+    let add = format!("symbolon member add {} --id 4 --ticket ticket -o json", fourth.line);
+    let proposal = sh.run(&add).exits(5).error()["details"]["proposal"].clone();
+    sh.ok(&format!("symbolon --identity ann approval approve {proposal}"));
+    sh.fails(5, "its ticket was written again", &add.replace(" -o json", ""));
+    fourth.start(Some(&sh.path("ticket")));
+    wait_member(cluster.cli(), "node4");
+    sh.ok(&format!(
+        "symbolon key reshare release --roster node1,node2,node3,node4 --threshold 4
+         date | HOME=$PWD/new XDG_STATE_HOME=$PWD/new symbolon --endpoints {} sign release - --out -",
+        fourth.client_address
+    ));
+}
+
+#[test]
+fn a_second_factor_needs_its_own_voucher_and_its_whole_public_file() {
+    let cluster = strict_cluster();
+    let sh = Shell::new(cluster.cli());
+    cluster.release_key(2);
+    sh.ok(r#"date >message; symbolon identity new --file spare
+        echo '@second_factor("required") forbid (principal, action == Action::"sign", resource);' | symbolon policy put p -"#);
+    for change in ["credential add admin", "set-identity admin"] {
+        sh.fails(2, "give the .pub file", &format!("symbolon client {change} --public-key $(head -1 spare.pub)"));
+    }
+    sh.ok("symbolon client credential add admin --public-key spare.pub");
+    sh.fails(3, "second", "symbolon sign release message --out -");
+    sh.ok("symbolon --second-factor spare sign release message --out -");
+}
+
+#[test]
+fn what_a_strict_cluster_cannot_protect_is_refused_with_the_cause() {
+    let cluster = strict_cluster();
+    let sh = Shell::new(cluster.cli());
+    sh.ok("openssl genpkey -algorithm ed25519 -out whole.pem
+           (unset SYMBOLON_GENESIS; symbolon identity new --file plain)
+           symbolon client add plain --public-key plain.pub --role auditor --key '*'");
+    for (command, cause) in [
+        ("key import old whole.pem", "imports no keys"),
+        ("cluster settings --disable post-quantum", "keeps the setting"),
+        ("--identity plain key list", "commits to no ML-DSA key"),
+    ] {
+        let refused = sh.run(&format!("symbolon {command}")).says(cause);
+        assert_ne!(refused.code, 0, "{refused}");
+    }
+    let plain = Newcomer::init_with(&cluster, "node4", &[]);
+    sh.fails(2, "--strict", &format!("symbolon member add {} --id 4", plain.line));
+}
+
+#[test]
+fn a_node_with_a_committing_identity_serves_a_cluster_that_is_not_strict() {
+    let cluster = Cluster::start(3);
+    let sh = Shell::new(cluster.cli());
+    let mut fourth = Newcomer::init_with(&cluster, "node4", &["--strict"]);
+    join(&cluster, &mut fourth, "4");
+    sh.ok(&format!(
+        "symbolon cluster settings --enable post-quantum; symbolon key create data --purpose encrypt --post-quantum --threshold 4
+         date | symbolon --endpoints {} encrypt data >/dev/null",
+        cluster.endpoint(1)
+    ));
+}

@@ -1,0 +1,148 @@
+//! An attacker who has the scalar of every identity. Each attack must work on a cluster that is not strict.
+
+use std::sync::Arc;
+
+use symbolon_protocol::certificate::CertificateCore;
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::genesis::Genesis;
+use symbolon_protocol::id::{Name, NodeId};
+use symbolon_protocol::identity::Identity;
+use symbolon_protocol::internal::strict::{Strictness, forging_identity, is_unvouched};
+use symbolon_protocol::peer::WorkCall;
+use symbolon_protocol::request::{Action, Grant, Role, SignedRequest};
+use symbolon_protocol::wire::encode;
+use symbolon_rpc::strict::ALPN_STRICT;
+use symbolon_rpc::tls;
+use symbolon_rpc::v1::SignReply;
+use symbolon_tests::hostile::{Hostile, certify, sign_raw};
+use symbolon_tests::liar::{Liar, Lies};
+use symbolon_tests::{Cluster, Raw, body, signature_of};
+use tokio::io::copy_bidirectional;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Runtime;
+use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+use super::strict_cluster;
+
+/// Whether an attack works, on a cluster that is not strict and on one that is.
+type Attack = fn(&Cluster) -> bool;
+
+#[test]
+fn no_attack_that_works_on_another_cluster_works_on_a_strict_one() {
+    let attacks: [(&str, Attack); 4] = [
+        ("a forged request", forges_a_request),
+        ("a relay", relays_a_client),
+        ("a forged certificate", forges_a_certificate),
+        ("a forged peer", speaks_as_a_peer),
+    ];
+    for cluster in [Cluster::start(3), strict_cluster()] {
+        let is_strict = Strictness::of(cluster.genesis()).is_strict();
+        cluster.release_key(2);
+        for (name, attack) in attacks {
+            assert_eq!(attack(&cluster), !is_strict, "{name}; the cluster is strict: {is_strict}");
+        }
+    }
+}
+
+fn new_administrator(cluster: &Cluster, signer: &Identity) -> SignedRequest {
+    let grant = Grant { role: Role::Admin, keys: "*".to_owned() };
+    let key = Identity::from_seed(&[66; 32]).public();
+    let action = Action::AddClient { name: Name::new("intruder").unwrap(), key, grant };
+    SignedRequest::sign(&body(cluster.genesis(), signer, action), signer)
+}
+
+fn forges_a_request(cluster: &Cluster) -> bool {
+    let forger = forging_identity(&cluster.administrator());
+    let mut raw = Raw::connect(cluster.genesis(), &cluster.endpoint(1));
+    let request = new_administrator(cluster, &forger);
+    let Err(refusal) = raw.order(&request) else { return true };
+    assert!(is_unvouched(&refusal), "{refusal}");
+    raw.vouch(cluster.genesis(), &forger, &request);
+    // A read does not enter the log, so only the node's door can refuse it.
+    let show = Action::ShowKey { name: Name::new("release").unwrap() };
+    let read = SignedRequest::sign(&body(cluster.genesis(), &forger, show), &forger);
+    raw.order(&request).is_ok() || raw.show_key(&read).is_ok()
+}
+
+/// Ends TLS in a node's name, and passes on every byte, also the node's voucher for its own connection.
+async fn relay(listener: TcpListener, identity: Identity, node: String) {
+    let mut server = tls::client_server_config(&identity).unwrap();
+    Arc::make_mut(&mut server).alpn_protocols.push(ALPN_STRICT.to_vec());
+    while let Ok((near, _)) = listener.accept().await {
+        let mut near = TlsAcceptor::from(Arc::clone(&server)).accept(near).await.unwrap();
+        let mut client = tls::client_config(tls::only([identity.public()])).unwrap();
+        Arc::make_mut(&mut client).alpn_protocols = vec![near.get_ref().1.alpn_protocol().unwrap().to_vec()];
+        let name = ServerName::try_from(tls::SERVER_NAME).unwrap();
+        let mut far = TlsConnector::from(client).connect(name, TcpStream::connect(&node).await.unwrap()).await.unwrap();
+        tokio::spawn(async move { copy_bidirectional(&mut near, &mut far).await });
+    }
+}
+
+fn relays_a_client(cluster: &Cluster) -> bool {
+    let runtime = Runtime::new().unwrap();
+    let address = cluster.free_address();
+    let listener = runtime.block_on(TcpListener::bind(&address)).unwrap();
+    runtime.spawn(relay(listener, forging_identity(&cluster.identity(1)), cluster.endpoint(1)));
+    let status = cluster.cli().endpoints(&[address]).call(&["status", "--timeout", "3"]);
+    status.code == 0 || status.says("does not vouch for this connection").code == 0
+}
+
+/// A node certifies a key of its own in the names of all nodes, and signs with it.
+fn forges_a_certificate(cluster: &Cluster) -> bool {
+    const MESSAGE: &[u8] = b"for the attacker's key";
+    let forgers = [1, 2, 3].map(|node| forging_identity(&cluster.identity(node)));
+    let own = Identity::from_seed(&[67; 32]);
+    let public_key = *own.public().as_bytes();
+    let forge = Arc::new(move |core| {
+        certify(CertificateCore { public_key, ..core }, |node: NodeId| &forgers[usize::from(node.get()) - 1])
+    });
+    let address = cluster.free_address();
+    let liar = Liar::start_at(&address, cluster.genesis(), &cluster.identity(3), &cluster.endpoint(3));
+    let shown = Arc::new(std::sync::OnceLock::new());
+    let certificate = Arc::clone(&shown);
+    let signatures = vec![sign_raw(&own, MESSAGE).to_vec().into()];
+    liar.tell(Lies {
+        key: Some(Box::new(move |mut view| {
+            let genuine = view.versions[0].certificate.take().unwrap();
+            view.versions[0].certificate = Some(shown.get_or_init(|| forge(genuine.core)).clone());
+            view
+        })),
+        sign: Some(Box::new(move |_, reply| SignReply {
+            certificate: encode(certificate.get().unwrap()).into(),
+            signatures: signatures.clone(),
+            ..reply
+        })),
+        ..Lies::default()
+    });
+    let cli = cluster.cli().endpoints(&[address]);
+    let signed = cli.feed(MESSAGE, &["sign", "release", "-", "--timeout", "3", "-o", "json"]);
+    assert!(liar.told() > 0, "{signed}");
+    signed.code == 0 && own.public().verifies_raw(MESSAGE, &signature_of(&signed.json()))
+}
+
+fn speaks_as_a_peer(cluster: &Cluster) -> bool {
+    let hostile = Hostile::new(cluster.genesis(), &forging_identity(&cluster.identity(2)), 1_000_000);
+    hostile.work(NodeId::new(1).unwrap(), &WorkCall::Status).is_ok()
+}
+
+#[test]
+fn a_strict_cluster_needs_a_vouched_connection_and_its_client_a_vouched_report() {
+    let cluster = strict_cluster();
+    let administrator = cluster.administrator();
+    let request = new_administrator(&cluster, &administrator);
+    // Like a client of an earlier release, this one does not see the marker in the salt.
+    let unmarked = Genesis { salt: [0; 16], ..cluster.genesis().clone() };
+    let [mut earlier, mut current] = [&unmarked, cluster.genesis()].map(|of| Raw::connect(of, &cluster.endpoint(1)));
+    [&mut earlier, &mut current].into_iter().for_each(|raw| raw.vouch(cluster.genesis(), &administrator, &request));
+    let refusal = earlier.order(&request).unwrap_err();
+    assert!(refusal.code == ErrorCode::Unsupported && refusal.message.contains("too old"), "{refusal}");
+    current.order(&request).unwrap();
+
+    let address = cluster.free_address();
+    let liar = Liar::start_at(&address, cluster.genesis(), &cluster.identity(3), &cluster.endpoint(3));
+    let cli = cluster.cli().endpoints(&[address]);
+    cli.ok(&["group", "add", "honest", "admin"]);
+    liar.tell(Lies { order: Some(|reply| reply.vouchers.clear()), ..Lies::default() });
+    cli.ok(&["group", "add", "doubted", "admin"]).says("does not vouch; trying another node");
+}
