@@ -120,7 +120,7 @@ impl SignedChange {
             return Err(bad("answers with a report for an entry that was there before the request"));
         }
         let rotates = needs_barrier && rotates(&self.action);
-        let own_claim = |place| claim_of_request((&self.request, &self.vouchers), outcome, index, place);
+        let own_claim = |place| claim_of_request(&self.request, &self.vouchers, outcome, index, place);
         let claim = if rotates { Claim::Leaf(activation(outcome, key)?) } else { own_claim(report.place.as_ref()) };
         let followed = trust.followed();
         let checked = check_report(trust, &followed, (&report, vouchers), claim)?;

@@ -257,10 +257,10 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Core<C, T, S, E> {
         self.0.cx.link_vouchers(links).or_stop(&self.0.cx)
     }
 
-    /// The encoded proof that a majority has applied these activations. Empty if the voters do not answer.
+    /// The encoded proof that a majority has applied these activations. `no_quorum` if the voters do not answer.
     pub async fn prove_activations(&self, leaves: &[Leaf]) -> Result<Vec<u8>, Refusal> {
         let proof = self.0.consensus.barriers.prove_activations(leaves).await.or_stop(&self.0.cx)?;
-        Ok(proof.as_ref().map(encode).unwrap_or_default())
+        proof.as_ref().map(encode).ok_or_else(|| self.0.consensus.replica.no_quorum())
     }
 
     /// Commits a client's request, and waits for the key or the barrier that it brings about.

@@ -133,7 +133,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> ClientService<C, T, S
     async fn use_shares(&self, account: &Account, call: SignCall) -> Result<SignReply, Status> {
         let mut reply = self.coordinate(account, call).await?;
         if !reply.certificate.is_empty() {
-            reply.activations = self.prove_encoded([reply.certificate.as_ref()]).await?;
+            reply.activations = self.prove_encoded([reply.certificate.as_ref()]).await;
         }
         Ok(reply)
     }
@@ -377,7 +377,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Symbolon for ClientSe
         };
         let mut vouchers = self.vouchers_of(links.as_deref().unwrap_or_default())?;
         vouchers.merge(&committed.vouchers);
-        let activations = self.prove_keys(committed.key.as_slice()).await?;
+        // The commit is reported even if its certificates cannot be proved.
+        let activations = self.prove_keys(committed.key.as_slice()).await.unwrap_or_default();
         Ok(Response::new(OrderReply {
             vouchers: vouchers.to_field().into(),
             links: links.map(|links| bytes_of(&links)).unwrap_or_default(),

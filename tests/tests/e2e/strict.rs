@@ -29,6 +29,9 @@ fn a_strict_cluster_serves_keys_secrets_and_audits_across_a_restart() {
            symbolon key revoke release --reason retired
            symbolon audit verify --cluster");
     sh.fails(5, "revoked", "symbolon sign release message --out -");
+    // A node that cannot prove a certificate has not shown a false one.
+    [2, 3].into_iter().for_each(|node| cluster.kill(node));
+    sh.run("symbolon encrypt data message --out - --timeout 3").exits(4);
 }
 
 #[test]

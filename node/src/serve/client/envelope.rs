@@ -52,7 +52,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> ClientService<C, T, S
         Ok(SignReply {
             envelope: bytes_of(&answer),
             vouchers: vouchers.to_field().into(),
-            activations: self.prove_encoded(certificates).await?,
+            activations: self.prove_encoded(certificates).await,
             ..SignReply::default()
         })
     }

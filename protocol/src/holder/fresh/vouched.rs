@@ -21,7 +21,8 @@ use crate::format::v1::outcome::Outcome;
 /// The claim that a request with these vouchers had an outcome at an index. `place` is the report's proof of it.
 #[must_use]
 pub fn claim_of_request<'a>(
-    (request, vouchers): (&'a SignedRequest, &Vouchers),
+    request: &'a SignedRequest,
+    vouchers: &Vouchers,
     outcome: &'a Outcome,
     index: u64,
     place: Option<&Place>,

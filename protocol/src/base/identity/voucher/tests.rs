@@ -57,7 +57,8 @@ fn a_committing_identity_is_an_ordinary_one_that_differs_from_the_seeds_other() 
 #[test]
 fn both_libraries_expand_a_seed_to_one_identity_and_only_one_draws_randomness() {
     let twice = |identity: &Identity| [0, 1].map(|_| vouch(identity, &[sign(identity, b"a")]).unwrap());
-    let [hedged, reproducible] = [committing_identity(&SEED), reproducible_identity(&SEED)];
+    let hedged = committing_identity(&SEED);
+    let reproducible = reproducible_identity(&SEED);
     assert_eq!(hedged.public(), reproducible.public());
     let [first, second] = twice(&hedged);
     assert_ne!(first, second);
