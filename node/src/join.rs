@@ -7,6 +7,7 @@ use std::process::Command;
 use symbolon_files::{escape, input, output, secret};
 use symbolon_protocol::genesis::{Genesis, MemberRole};
 use symbolon_protocol::id::{ClusterId, NodeId};
+use symbolon_protocol::internal::strict::Strictness;
 use symbolon_protocol::internal::strict::{follow_ticket_file, ticket_bytes, ticket_file};
 use symbolon_protocol::limits;
 use symbolon_protocol::membership::Followed;
@@ -124,7 +125,14 @@ fn describe(genesis: &Genesis, me: NodeId) -> String {
     });
     let administrators = genesis.administrators.iter().map(|(name, key)| format!("administrator {name} {key}"));
     let title = format!("cluster {} {}", genesis.name, genesis.cluster_id());
-    std::iter::once(title).chain(nodes).chain(administrators).map(|line| escape::line(&line) + "\n").collect()
+    let strict =
+        Strictness::of(genesis).is_strict().then(|| "strict: every signature needs an ML-DSA voucher".to_owned());
+    std::iter::once(title)
+        .chain(strict)
+        .chain(nodes)
+        .chain(administrators)
+        .map(|line| escape::line(&line) + "\n")
+        .collect()
 }
 
 fn confirm(description: &str) -> Result<(), String> {

@@ -258,6 +258,12 @@ pub fn genesis(
                 member.name
             ));
         }
+        if of_node.is_strict() && !strictness.is_strict() {
+            return Err(format!(
+                "node `{}` was created for a strict cluster, and a cluster cannot become strict later: add --strict",
+                member.name
+            ));
+        }
         if learners.contains(&member.name) {
             member.role = MemberRole::Learner;
         }

@@ -359,7 +359,7 @@ impl Cluster {
     #[must_use]
     pub fn new_client(&self, client: &str, role: &str, keys: &str) -> (Cli, Identity) {
         let (path, identity) = self.new_identity(client);
-        let key = identity.public().to_string();
+        let key = format!("{}.pub", path.display());
         let scope = if role.starts_with("secret-") { "--secret" } else { "--key" };
         self.cli.ok(&["client", "add", client, "--public-key", &key, "--role", role, scope, keys]);
         (self.cli.identity(&path), identity)

@@ -88,6 +88,12 @@ fn algorithms_and_cost_follow_the_keys_and_their_use() {
     assert_eq!(plan(sh.run("symbolon report algorithms --check -o json").exits(5).json()), expected);
     sh.ok("symbolon key migrate release --suite ed25519-mldsa65 --name next");
     assert_eq!(plan(sh.ok("symbolon report algorithms --check -o json").json())[1], json!(["retire", ["release"]]));
+    let harms = json!([{"harm": "computes_key", "keys": ["data", "release", "www"]}, {"harm": "controls_key", "keys": ["next"]}]);
+    assert_eq!(
+        sh.ok("symbolon report algorithms -o json").json()["broken_curve"],
+        json!({"strict": false, "keys": harms})
+    );
+    sh.run("symbolon doctor --production").says("can become an administrator");
     sh.ok("symbolon key revoke release --reason migrated");
     sh.ok("symbolon report algorithms --check").prints("Ed25519+ML-DSA-65");
 

@@ -2,6 +2,7 @@
 
 mod attacks;
 
+use serde_json::json;
 use symbolon_tests::{Cluster, Shell};
 
 use crate::membership::{Newcomer, join, wait_member};
@@ -21,6 +22,12 @@ fn a_strict_cluster_serves_keys_secrets_and_audits_across_a_restart() {
            symbolon encrypt data message --out message.age
            printf %s 'correct horse' | symbolon secret put shop/password
            symbolon key rotate data; symbolon key refresh release");
+    sh.ok("symbolon key create hybrid --suite ed25519-mldsa65");
+    let report = sh.ok("symbolon report algorithms -o json").json();
+    let harms = &report["broken_curve"]["keys"];
+    assert_eq!(harms[0]["keys"].as_array().unwrap().iter().filter(|key| *key == "release").count(), 1, "{report}");
+    assert_eq!(harms[1], json!({"harm": "needs_one_holder", "keys": ["data", "secrets"]}));
+    assert_eq!(harms[2], json!({"harm": "none", "keys": ["hybrid"]}));
     cluster.kill_all();
     cluster.start_all();
     sh.ok("symbolon sign release message --out signature; symbolon verify release message signature
@@ -79,11 +86,18 @@ fn what_a_strict_cluster_cannot_protect_is_refused_with_the_cause() {
     for (command, cause) in [
         ("key import old whole.pem", "imports no keys"),
         ("cluster settings --disable post-quantum", "keeps the setting"),
+        ("backup run --dir folder", "has no backups"),
+        ("doctor --production", "since it is strict"),
+        ("client add second --public-key plain.pub --role admin", "give the .pub file"),
         ("--identity plain key list", "commits to no ML-DSA key"),
     ] {
         let refused = sh.run(&format!("symbolon {command}")).says(cause);
         assert_ne!(refused.code, 0, "{refused}");
     }
+    sh.ok("symbolon status").prints(", strict,");
+    let strict = Newcomer::init(&cluster, "node5").line.clone();
+    let forgetful = format!("symbolond genesis --name n --admin a=plain.pub --enrolment {strict} --out genesis");
+    assert_ne!(sh.run(&forgetful).says("add --strict").code, 0);
     let plain = Newcomer::init_with(&cluster, "node4", &[]);
     sh.fails(2, "--strict", &format!("symbolon member add {} --id 4", plain.line));
 }

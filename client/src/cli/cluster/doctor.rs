@@ -7,12 +7,14 @@ mod shutting_out;
 use std::collections::BTreeSet;
 
 use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::internal::strict::Strictness;
 use symbolon_protocol::state::view::Level;
 
 use super::json;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::names::counted;
 use crate::cli::common::out::{Done, Stop};
+use crate::cli::common::post_quantum::broken_curve_summary;
 
 /// The keys that are examined without `--production`, so that a health check stays quick.
 const QUICK_KEYS: usize = 256;
@@ -53,6 +55,8 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
         document.production.iter().try_for_each(|production| out.line(&production.summary()))?;
     }
     if args.production {
+        let summary = broken_curve_summary(Strictness::of(client.trust().genesis()));
+        out.note(&format!("{summary}; `symbolon report algorithms` goes through the keys"));
         out.note(NOT_CHECKED);
     }
     let is_complete = document.production.as_ref().is_some_and(|production| production.complete);

@@ -81,7 +81,8 @@ async fn show(
         None => "no leader".to_owned(),
     };
     out.line(&format!("cluster {cluster} {cluster_id}"))?;
-    out.line(&format!("{leader}, state version {state_version}, asked {asked}, index {applied_index}"))?;
+    let strict = if document.strict { ", strict" } else { "" };
+    out.line(&format!("{leader}, state version {state_version}{strict}, asked {asked}, index {applied_index}"))?;
     if let Some(is_fresh) = lease.fresh {
         let state = if is_fresh { "is up to date" } else { "may be out of date" };
         let majority = lease.age_milliseconds.map_or_else(

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use symbolon_client::settings::Setting;
 use symbolon_client::{Client, Error, KeyPurpose, Name, VerifiedKey};
 use symbolon_protocol::id::KeyVersion;
+use symbolon_protocol::internal::strict::Strictness;
 
 use super::context::Context;
 use super::keys;
@@ -93,4 +94,17 @@ pub(crate) fn check_post_quantum(purpose: KeyPurpose) -> Done {
         _ => "senders to an `agree` key use X25519; use a key with purpose `encrypt`",
     };
     usage(format!("--post-quantum is for the purposes `encrypt` and `derive`, not `{purpose}`"), hint)
+}
+
+/// What an attacker who breaks the curve can do to a cluster as a whole, and the way out.
+pub(crate) const fn broken_curve_summary(strictness: Strictness) -> &'static str {
+    match strictness {
+        Strictness::Off => {
+            "whoever breaks 256-bit curves can become an administrator of this cluster. Keys that must outlast the \
+             curve belong in a new cluster from `symbolond genesis --strict`, which is a preview"
+        }
+        Strictness::Strict => {
+            "whoever breaks 256-bit curves cannot change this cluster, since it is strict. Keys on a curve still fall"
+        }
+    }
 }

@@ -236,3 +236,15 @@ fn fuzz_token() {
         subject.map(|subject| assert!(!subject.is_empty() && !subject.contains(char::is_control), "{claims}")).is_ok()
     });
 }
+
+#[test]
+fn a_strict_cluster_takes_no_token_that_is_signed_on_a_curve() {
+    let token_of = |algorithm| token(&json!({"alg": algorithm}), &claims(&json!({})));
+    for algorithm in ["EdDSA", "ES256", "ES384", "ES512"] {
+        assert!(cause(check_strict(Strictness::Strict, &token_of(algorithm))).contains("on a curve"), "{algorithm}");
+        assert_eq!(cause(check_strict(Strictness::Off, &token_of(algorithm))), "");
+    }
+    for algorithm in ["RS256", "PS512"] {
+        assert_eq!(cause(check_strict(Strictness::Strict, &token_of(algorithm))), "");
+    }
+}

@@ -153,10 +153,13 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
     }
 }
 
-async fn add(context: &Context, Add { name, public_key: key, roles, tenant }: Add) -> Done {
-    let key = public_key(&key)?;
+async fn add(context: &Context, Add { name, public_key: given, roles, tenant }: Add) -> Done {
+    let key = public_key(&given)?;
     let assignments = roles.assignments()?;
     let client = context.client(if tenant.is_some() { BARRIER_DEADLINE } else { DEADLINE }).await?;
+    if assignments.iter().any(Assignment::is_cluster_wide) {
+        check_committing(&client, &key, &given)?;
+    }
     let registering = register(context, &client, (name, key), &assignments, tenant);
     tokio::join!(warn_if_removed(context, &client, key), registering).1
 }

@@ -6,10 +6,12 @@ use std::path::PathBuf;
 use serde::Serialize;
 use symbolon_client::KeySuite;
 use symbolon_client::describe::compliance::inventory::{self, Key};
+use symbolon_protocol::internal::strict::Strictness;
 
+use super::broken_curve::BrokenCurve;
 use super::cbom;
 use super::document::Document;
-use super::exposure::{Algorithm, Exposure, INFRASTRUCTURE};
+use super::exposure::{Algorithm, Exposure, infrastructure};
 use super::reporter::{Html, Reporter};
 use crate::cli::common::context::Context;
 use crate::cli::common::out::Done;
@@ -104,6 +106,7 @@ struct Report {
     /// The algorithms of the keys in use.
     inventory: Vec<Entry>,
     infrastructure: Vec<Part>,
+    broken_curve: BrokenCurve,
     plan: Vec<Planned>,
     /// The keys with a version in use that was post-quantum until a node that held it was lost.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -141,7 +144,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     if let Some(file) = file {
         file.write(format!("{:#}\n", cbom::document(&reporter.client, &keys)).as_bytes())?;
     }
-    let report = Report::new(&keys);
+    let report = Report::new(&keys, Strictness::of(reporter.client.trust().genesis()));
     let checks_data = args.check && post_quantum::is_default(&reporter.client).await?;
     let fails = |step| step == Step::Migrate || (checks_data && matches!(step, Step::Rotate | Step::Reencrypt));
     let is_exposed = |planned: &Planned| planned.keys.iter().any(|key| report.exposed.contains(key));
@@ -157,7 +160,10 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
 }
 
 /// The names of the keys in use, by a property.
-fn group<T: Ord>(keys: &[Key], property: impl Fn(&Key) -> Option<T>) -> impl Iterator<Item = (T, Vec<String>)> {
+pub(super) fn group<T: Ord>(
+    keys: &[Key],
+    property: impl Fn(&Key) -> Option<T>,
+) -> impl Iterator<Item = (T, Vec<String>)> {
     let mut groups = BTreeMap::<T, Vec<String>>::new();
     for (value, key) in keys.iter().filter(|key| key.is_in_use()).filter_map(|key| Some((property(key)?, key))) {
         groups.entry(value).or_default().push(key.name.to_string());
@@ -166,7 +172,7 @@ fn group<T: Ord>(keys: &[Key], property: impl Fn(&Key) -> Option<T>) -> impl Ite
 }
 
 impl Report {
-    fn new(keys: &[Key]) -> Self {
+    fn new(keys: &[Key], strictness: Strictness) -> Self {
         let resistant = keys.iter().filter(|key| key.is_in_use() && Algorithm::of(key).exposure == Exposure::Resistant);
         let succeeded = resistant.filter_map(|key| key.predecessor.as_deref()).collect();
         let plan = group(keys, |key| Step::of(key, &succeeded)).map(|(step, keys)| {
@@ -177,7 +183,11 @@ impl Report {
             inventory: group(keys, |key| Some(Algorithm::of(key)))
                 .map(|(algorithm, keys)| Entry { algorithm, keys })
                 .collect(),
-            infrastructure: INFRASTRUCTURE.map(|(used_for, algorithm)| Part { used_for, algorithm }).into(),
+            infrastructure: infrastructure(strictness)
+                .iter()
+                .map(|&(used_for, algorithm)| Part { used_for, algorithm })
+                .collect(),
+            broken_curve: BrokenCurve::new(keys, strictness),
             plan: plan.collect(),
             exposed: (keys.iter().filter(|key| key.in_use().any(|version| version.is_exposed)))
                 .map(|key| key.name.to_string())
@@ -200,6 +210,7 @@ impl Report {
             &["Algorithm", "Used by the cluster for", "Quantum exposure"],
             parts.map(|part| row(&part.algorithm, part.used_for.to_owned())),
         );
+        self.broken_curve.write(&mut document);
         if !self.exposed.is_empty() {
             document.heading("No longer post-quantum");
             document.text(

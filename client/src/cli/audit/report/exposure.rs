@@ -3,6 +3,7 @@
 use serde::Serialize;
 use symbolon_client::KeyPurpose;
 use symbolon_client::describe::compliance::inventory::{Key, Version};
+use symbolon_protocol::internal::strict::Strictness;
 use symbolon_protocol::internal::{Algorithm as Signing, EcdsaCurve};
 
 /// What a large quantum computer would do, most urgent first.
@@ -49,7 +50,7 @@ const fn resistant(name: &'static str, primitive: &'static str, quantum_level: u
 const ED25519: Algorithm = classical("Ed25519", "signature", "Ed25519", Exposure::Forgery);
 
 /// What the cluster itself uses, and for what.
-pub(super) const INFRASTRUCTURE: [(&str, Algorithm); 9] = [
+const INFRASTRUCTURE: [(&str, Algorithm); 9] = [
     ("Identities, key certificates and the audit log", ED25519),
     (
         "Partial results of classical versions, on their way to a client",
@@ -69,6 +70,25 @@ pub(super) const INFRASTRUCTURE: [(&str, Algorithm); 9] = [
     ("Shares in backups", resistant("X-Wing", "kem", 3)),
     ("Shares at rest", resistant("AES-256-GCM", "ae", 5)),
 ];
+
+/// What a strict cluster uses instead.
+const STRICT_INFRASTRUCTURE: [(&str, Algorithm); 7] = [
+    ("Vouchers for the signatures of identities", resistant("ML-DSA-44", "signature", 2)),
+    ("The audit log, and key certificates outside the cluster", ED25519),
+    ("Partial results of `agree` keys", classical("HPKE-X25519", "pke", "Curve25519", Exposure::Retroactive)),
+    ("The contents of encrypted files, under a key of the cluster", resistant("ChaCha20-Poly1305", "ae", 1)),
+    ("TLS with nodes", resistant("X25519MLKEM768", "kem", 3)),
+    ("Partial results of post-quantum versions, on their way to a client", resistant("X-Wing", "kem", 3)),
+    ("Shares at rest", resistant("AES-256-GCM", "ae", 5)),
+];
+
+/// The algorithms of the cluster itself, each with its use.
+pub(super) const fn infrastructure(strictness: Strictness) -> &'static [(&'static str, Algorithm)] {
+    match strictness {
+        Strictness::Off => &INFRASTRUCTURE,
+        Strictness::Strict => &STRICT_INFRASTRUCTURE,
+    }
+}
 
 impl Algorithm {
     /// The exposure of a key's weakest version in use.

@@ -1,6 +1,7 @@
 //! `symbolon report`: documents about the live cluster (`docs/operating/reports.md`).
 
 mod algorithms;
+mod broken_curve;
 mod cbom;
 mod compliance;
 mod cost;

@@ -3,6 +3,7 @@
 use serde::Serialize;
 use symbolon_client::{Client, Health, now_ms};
 use symbolon_protocol::fresh::LeaseView;
+use symbolon_protocol::internal::strict::Strictness;
 use symbolon_protocol::readiness::ProblemView;
 use symbolon_protocol::state::view::{self, NodeView};
 use symbolon_protocol::wire::encode;
@@ -19,6 +20,8 @@ pub(crate) struct Status {
     pub(crate) cluster: String,
     pub(crate) leader: Option<String>,
     pub(crate) state_version: u32,
+    /// Whether every signature needs an ML-DSA voucher. It follows from the genesis file.
+    pub(crate) strict: bool,
     pub(crate) membership: u64,
     /// The node that answered; everything here is its word.
     pub(crate) asked: String,
@@ -170,6 +173,7 @@ impl Status {
         let now = status.time_ms.max(now_ms());
         Self {
             cluster_id: status.cluster.to_string(),
+            strict: Strictness::of(client.trust().genesis()).is_strict(),
             cluster: status.name.to_string(),
             leader: status.leader.map(|node| client.node_name(node)),
             state_version: status.state_version,
