@@ -71,7 +71,7 @@ fn a_second_factor_needs_its_own_voucher_and_its_whole_public_file() {
     for change in ["credential add admin", "set-identity admin"] {
         sh.fails(2, "give the .pub file", &format!("symbolon client {change} --public-key $(head -1 spare.pub)"));
     }
-    sh.ok("symbolon client credential add admin --public-key spare.pub");
+    sh.ok("symbolon client credential add admin --public-key - <spare.pub");
     sh.fails(3, "second", "symbolon sign release message --out -");
     sh.ok("symbolon --second-factor spare sign release message --out -");
 }

@@ -33,14 +33,6 @@ pub(crate) fn removal(RemovedClient { name, by, removed_ms, .. }: &RemovedClient
     format!("this identity was that of client `{name}`, which {by} removed at {}", super::parse::rfc3339(*removed_ms))
 }
 
-/// A public key that was given as text or in a file.
-pub(crate) fn public_key(text: &str) -> Done<PublicKey> {
-    read_public_key(text, |bytes| {
-        PublicKey::from_bytes(&parse_public(bytes).map_err(|error| error.to_string())?)
-            .map_err(|error| error.to_string())
-    })
-}
-
 /// Reads a public key that was given as text or in a file, with any parser.
 pub(crate) fn read_public_key<K>(text: &str, parse: impl FnOnce(&[u8]) -> Result<K, String>) -> Done<K> {
     const HINT: &str = "give the public key in hexadecimal, or the path of its file";
@@ -52,15 +44,37 @@ pub(crate) fn read_public_key<K>(text: &str, parse: impl FnOnce(&[u8]) -> Result
     Ok(parse(&bytes).map_err(wrong)?)
 }
 
-/// In a strict cluster, refuses a public key that is given without the proof that it commits to an ML-DSA key. One that
-/// does not could never act, and would lock its client out.
-pub(crate) fn check_committing(client: &Client, key: &PublicKey, text: &str) -> Done {
-    let bytes = files::key_or_file(text)?;
-    let has_opening = split_opening(&String::from_utf8_lossy(&bytes)).1.is_some_and(|text| is_opening_of(text, key));
-    if has_opening || !Strictness::of(client.trust().genesis()).is_strict() {
-        return Ok(());
+/// The public key of an identity, as a user gave it.
+pub(crate) struct GivenKey {
+    pub(crate) key: PublicKey,
+    /// Whether it came with the proof that it commits to an ML-DSA key.
+    has_opening: bool,
+}
+
+impl GivenKey {
+    /// Reads a key that was given as text or in a file, which may be a pipe.
+    pub(crate) fn read(text: &str) -> Done<Self> {
+        read_public_key(text, |bytes| {
+            let key = PublicKey::from_bytes(&parse_public(bytes).map_err(|error| error.to_string())?);
+            Ok(Self::within(key.map_err(|error| error.to_string())?, bytes))
+        })
     }
-    let message = "this cluster is strict, and the public key alone does not show that it commits to an ML-DSA key";
-    let hint = "give the .pub file of an identity from `symbolon identity new --strict`";
-    Err(Error::new(ErrorCode::InvalidArgument, message).with_hint(hint).into())
+
+    /// A key that was parsed from these bytes.
+    pub(crate) fn within(key: PublicKey, bytes: &[u8]) -> Self {
+        let has_opening =
+            split_opening(&String::from_utf8_lossy(bytes)).1.is_some_and(|text| is_opening_of(text, &key));
+        Self { key, has_opening }
+    }
+
+    /// In a strict cluster, refuses a key that may commit to no ML-DSA key. It could never act, and so could lock its
+    /// client out.
+    pub(crate) fn check_committing(&self, client: &Client) -> Done {
+        if self.has_opening || !Strictness::of(client.trust().genesis()).is_strict() {
+            return Ok(());
+        }
+        let message = "this cluster is strict, and the public key alone does not show that it commits to an ML-DSA key";
+        let hint = "give the .pub file of an identity from `symbolon identity new --strict`";
+        Err(Error::new(ErrorCode::InvalidArgument, message).with_hint(hint).into())
+    }
 }

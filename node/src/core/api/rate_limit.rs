@@ -16,6 +16,8 @@ use crate::core::types::Lane;
 const BYTES_PER_CALL: usize = 1024;
 /// How many calls the check of a voucher is charged as.
 const CALLS_PER_VOUCHER: u32 = 20;
+/// One each for an offer, for its requests, and for their second factor.
+const FREE_VOUCHERS: usize = 3;
 
 /// The budget that each key has spent in the current second of the boot clock.
 #[derive(Debug)]
@@ -43,9 +45,11 @@ impl RateLimiter {
         self.charge((from, Lane::Work), now_ms, per_second)
     }
 
-    /// Charges for the vouchers of a call, before any is checked. The first is part of the call's own price.
+    /// Charges for the vouchers of a call, before any is checked. Those of an honest request or envelope are part
+    /// of the call's own price.
     pub(crate) fn charge_vouchers(&mut self, from: NodeId, now_ms: u64, vouchers: usize) -> Result<(), Refusal> {
-        let calls = u32::try_from(vouchers.saturating_sub(1)).unwrap_or(u32::MAX).saturating_mul(CALLS_PER_VOUCHER);
+        let calls =
+            u32::try_from(vouchers.saturating_sub(FREE_VOUCHERS)).unwrap_or(u32::MAX).saturating_mul(CALLS_PER_VOUCHER);
         self.charge((from, Lane::Work), now_ms, PEER_CALLS.checked_div(calls).unwrap_or(u32::MAX))
     }
 
@@ -82,6 +86,16 @@ mod tests {
     use crate::core::testing::node;
     use symbolon_protocol::fresh::Question;
     use symbolon_protocol::limits::PEER_FAULTS;
+
+    #[test]
+    fn vouchers_beyond_those_of_a_request_are_charged_before_they_are_checked() {
+        let mut limiter = RateLimiter::default();
+        let mut admitted = |peer, vouchers| {
+            (0..PEER_CALLS).take_while(|_| limiter.charge_vouchers(node(peer), 0, vouchers).is_ok()).count()
+        };
+        assert_eq!(admitted(1, FREE_VOUCHERS), PEER_CALLS as usize);
+        assert_eq!(admitted(2, FREE_VOUCHERS + 250), 10);
+    }
 
     #[test]
     fn each_peer_has_its_own_budget() {

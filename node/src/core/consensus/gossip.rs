@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 
-use symbolon_protocol::fresh::{Equivocation, Position, SignedPosition};
+use symbolon_protocol::fresh::{Equivocation, SignedPosition};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::internal::strict::{Signed, Vouchers};
 use symbolon_protocol::limits;
@@ -24,8 +24,8 @@ use crate::store::{Column, Store as _};
 pub(super) struct Gossip<P: Platform> {
     cx: Arc<NodeContext<P>>,
     members: Arc<Members<P>>,
-    /// The vouchers of the positions that the lease remembers of each voter, oldest first.
-    recent: Mutex<BTreeMap<NodeId, VecDeque<(Position, Vouchers)>>>,
+    /// The vouchers of the positions that the lease remembers of each voter, with their indices, oldest first.
+    recent: Mutex<BTreeMap<NodeId, VecDeque<(u64, Vouchers)>>>,
     /// The vouchers of all proofs of equivocation.
     of_proofs: Mutex<Vouchers>,
 }
@@ -56,8 +56,8 @@ impl<P: Platform> Gossip<P> {
         vouchers.filter(|vouchers| !vouchers.is_empty())
     }
 
-    /// Keeps the voucher of a position that `voter` has sent, for as long as the lease keeps the position: one for each
-    /// index, and both of two that conflict.
+    /// Keeps the voucher of a position that `voter` has sent, for as long as the lease keeps the position. That
+    /// is one for each index, and the one before it, which the lease has until it has compared the two.
     pub(super) fn keep(&self, voter: NodeId, signed: &SignedPosition, vouchers: Vouchers) {
         let position = signed.position;
         let is_valid = || self.members.key_of(voter).is_some_and(|key| signed.verifies(&key, &self.cx.cluster));
@@ -67,11 +67,13 @@ impl<P: Platform> Gossip<P> {
         let mut recent = lock(&self.recent);
         recent.retain(|node, _| self.members.key_of(*node).is_some());
         let of_voter = recent.entry(voter).or_default();
-        of_voter.retain(|(earlier, _)| earlier.applied != position.applied || earlier.contradicts(&position));
-        if of_voter.len() > limits::POSITIONS_KEPT {
+        let outdated = of_voter.iter().enumerate().rev().filter(|(_, (index, _))| *index == position.applied).nth(1);
+        if let Some((place, _)) = outdated {
+            of_voter.remove(place);
+        } else if of_voter.len() > 2 * limits::POSITIONS_KEPT {
             of_voter.pop_front();
         }
-        of_voter.push_back((position, vouchers));
+        of_voter.push_back((position.applied, vouchers));
     }
 
     /// Stores the vouchers of a proof, with which other nodes believe it too.

@@ -8,8 +8,8 @@ use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::request::CredentialKind;
 
 use crate::cli::access::json;
+use crate::cli::common::clients::GivenKey;
 use crate::cli::common::clients::all;
-use crate::cli::common::clients::check_committing;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::enforcement::{BARRIER_DEADLINE, enforced};
 use crate::cli::common::out::{Done, fail};
@@ -40,8 +40,10 @@ pub(crate) struct Target {
 }
 
 impl Target {
-    fn credential(&self) -> Done<(PublicKey, CredentialKind)> {
-        Ok(parse_credential(&files::key_or_file(&self.public_key)?)?)
+    fn credential(&self) -> Done<(GivenKey, CredentialKind)> {
+        let bytes = files::key_or_file(&self.public_key)?;
+        let (key, kind) = parse_credential(&bytes)?;
+        Ok((GivenKey::within(key, &bytes), kind))
     }
 }
 
@@ -54,12 +56,13 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
 }
 
 async fn add(context: &Context, target: &Target) -> Done {
-    let (key, kind) = target.credential()?;
+    let (given, kind) = target.credential()?;
+    let key = given.key;
     let words = format!("has {} as a second credential", describe::credential(&kind));
     let client = context.client(DEADLINE).await?;
     let is_file = kind == CredentialKind::File;
     if is_file {
-        check_committing(&client, &key, &target.public_key)?;
+        given.check_committing(&client)?;
     }
     let request = client.add_credential(&target.name, key, kind).await?;
     if is_file {
@@ -72,7 +75,7 @@ async fn add(context: &Context, target: &Target) -> Done {
 }
 
 async fn remove(context: &Context, target: &Target) -> Done {
-    let (key, _) = target.credential()?;
+    let key = target.credential()?.0.key;
     let client = context.client(BARRIER_DEADLINE).await?;
     let (request, enforcement) = client.remove_credential(&target.name, key).await?;
     let enforcement = enforcement.as_ref();

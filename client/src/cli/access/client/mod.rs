@@ -21,7 +21,7 @@ use symbolon_protocol::state::records::ClientRecord;
 
 use self::roles::Assignment;
 use super::{approvers, change, exact, json, side_effects, tenancy};
-use crate::cli::common::clients::{all, check_committing, public_key, role_name};
+use crate::cli::common::clients::{GivenKey, all, role_name};
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::enforcement::{BARRIER_DEADLINE, enforced};
 use crate::cli::common::out::{Done, Stop, fail, usage};
@@ -134,7 +134,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
         }
         Command::RemoveRole { name, roles } => remove_roles(context, &name, &roles.assignments()?).await,
         Command::SetIdentity { name, public_key: key, overlap } => {
-            set_identity(context, &name, &key, overlap.unwrap_or_default()).await
+            set_identity(context, &name, &GivenKey::read(&key)?, overlap.unwrap_or_default()).await
         }
         Command::Remove { name } => {
             let client = context.client(BARRIER_DEADLINE).await?;
@@ -154,11 +154,12 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
 }
 
 async fn add(context: &Context, Add { name, public_key: given, roles, tenant }: Add) -> Done {
-    let key = public_key(&given)?;
+    let given = GivenKey::read(&given)?;
+    let key = given.key;
     let assignments = roles.assignments()?;
     let client = context.client(if tenant.is_some() { BARRIER_DEADLINE } else { DEADLINE }).await?;
     if assignments.iter().any(Assignment::is_cluster_wide) {
-        check_committing(&client, &key, &given)?;
+        given.check_committing(&client)?;
     }
     let registering = register(context, &client, (name, key), &assignments, tenant);
     tokio::join!(warn_if_removed(context, &client, key), registering).1
@@ -249,10 +250,10 @@ async fn is_registered(client: &Client, name: &Name, key: PublicKey) -> bool {
     all(client).await.is_ok_and(|clients| clients.iter().any(|known| (&known.name, known.key) == (name, key)))
 }
 
-async fn set_identity(context: &Context, name: &Name, given: &str, overlap: Duration) -> Done {
-    let key = public_key(given)?;
+async fn set_identity(context: &Context, name: &Name, given: &GivenKey, overlap: Duration) -> Done {
+    let key = given.key;
     let client = context.client(BARRIER_DEADLINE).await?;
-    check_committing(&client, &key, given)?;
+    given.check_committing(&client)?;
     warn_if_removed(context, &client, key).await;
     // Not everybody who may change a client may list them, but only an administrator changes another.
     let listed = match all(&client).await {
@@ -443,6 +444,10 @@ mod tests {
     use symbolon_protocol::identity::Identity;
 
     use super::*;
+
+    fn public_key(text: &str) -> Done<PublicKey> {
+        Ok(GivenKey::read(text)?.key)
+    }
 
     #[test]
     fn public_keys_are_read_from_text_and_files() {

@@ -60,7 +60,7 @@ pub(super) async fn checks(client: &Client, key_limit: usize) -> Vec<Check> {
         check("custodians", no_backups().map_or_else(|| backups().map(custodians), Ok)),
         check("backup_service", no_backups().map_or_else(|| backups().map(service), Ok)),
         check("recommended_settings", settings(client).await),
-        check("key_backups", backups().map(key_backups)),
+        check("key_backups", no_backups().map_or_else(|| backups().map(key_backups), Ok)),
         check("deletion_wait", deletion_waits(client, key_limit).await),
         check("shutting_out", shutting_out(client).await),
         check("visibility", visibility(client).await),
