@@ -168,7 +168,7 @@ mod tests {
             &format!("{HEAD}\n{SEED}\n{SEED}\n"),
             &format!("{HEAD}\n{SEED}00\n"),
             &format!("{HEAD}\n{}\n", SEED.replace('9', "g")),
-            &format!("symbolon-identity-v2\n{SEED}\n"),
+            &format!("symbolon-identity-v3\n{SEED}\n"),
             &format!("{HEAD}\n{SEED}{}", " ".repeat(symbolon_files::input::SMALL_BYTES)),
         ] {
             assert!(parse(text.as_bytes()).is_none(), "{text}");

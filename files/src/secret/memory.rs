@@ -2,8 +2,13 @@
 
 use rustix::process::{Resource, getrlimit};
 
-/// Covers the frames that handle keys. An unoptimised build uses a little more stack than this.
-const WIPED_STACK_BYTES: usize = 1 << 20;
+const MIB: usize = 1 << 20;
+/// The depths to which the stack can be wiped, in bytes. Each page costs time, so the smallest that suffices is used.
+const WIPES: [(usize, fn()); 3] = [
+    (MIB, zeroize::zeroize_stack::<MIB>),
+    (2 * MIB, zeroize::zeroize_stack::<{ 2 * MIB }>),
+    (4 * MIB, zeroize::zeroize_stack::<{ 4 * MIB }>),
+];
 
 /// On Linux, keeps this process's memory from core dumps and from debuggers of the same user, as ssh-agent does. Programs that
 /// it starts are not affected.
@@ -24,8 +29,18 @@ pub fn run_protected<T>(command: fn() -> T) -> T {
     // Inlined, the command would keep its variables in this frame, which is not wiped.
     let result = std::hint::black_box(command)();
     // Overflowing a small stack would report a failure for work that is done.
-    if getrlimit(Resource::Stack).current.is_none_or(|bytes| bytes >= 2 * WIPED_STACK_BYTES as u64) {
-        zeroize::zeroize_stack::<WIPED_STACK_BYTES>();
+    let limit = getrlimit(Resource::Stack).current.unwrap_or(u64::MAX);
+    let mut possible = WIPES.iter().filter(|(depth, _)| 2 * *depth as u64 <= limit);
+    let used = used_stack_bytes().unwrap_or(usize::MAX);
+    if let Some((_, wipe)) = possible.clone().find(|(depth, _)| *depth >= used).or_else(|| possible.next_back()) {
+        wipe();
     }
     result
+}
+
+/// The greatest depth that the main thread's stack has had, if Linux says so.
+fn used_stack_bytes() -> Option<usize> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let kib = status.lines().find_map(|line| line.strip_prefix("VmStk:")?.strip_suffix("kB"))?;
+    kib.trim().parse::<usize>().ok()?.checked_mul(1_024)
 }
