@@ -5,6 +5,8 @@
 #   docker-compose run --rm client status
 #   docker-compose run --rm client key create release --threshold 3
 #
+# For a strict cluster, export SYMBOLON_STRICT_FLAG=--strict before the first `up`.
+#
 # The `genesis` service runs once and generates all identities and configuration. Each node mounts only its own volume,
 # while the other services act as the administrator. In production, generate secrets on the host that uses them. For
 # that, and for a first call to the agent, see docs/operating/containers.md.
@@ -37,7 +39,8 @@ x-daemon: &daemon
 services:
   genesis:
     <<: *image
-    command: [dev, init, --dir, /data, --nodes, "5", --hosts, "peer1,peer2,peer3,peer4,peer5"]
+    # A string, since a list would keep an empty argument. The variable holds the flag itself, since 1.29 lacks `:+`.
+    command: dev init --dir /data --nodes 5 --hosts peer1,peer2,peer3,peer4,peer5 ${SYMBOLON_STRICT_FLAG:-}
     network_mode: none
     volumes:
       - admin:/data

@@ -11,7 +11,10 @@ USAGE='usage: setup.sh [OPTION]... [CONTEXT/]NAMESPACE/RELEASE...
   --name NAME            the name of the cluster [default: that of the first release]
   --genesis FILE         where the genesis file is kept [default: SYMBOLON_GENESIS, or ~/.config/symbolon/genesis]
   --ticket POD=FILE      the join ticket of a node that is added later
-  --wait SECONDS         how long to wait for each pod [default: 600]'
+  --wait SECONDS         how long to wait for each pod [default: 600]
+
+Releases with the value strict=true found a strict cluster. --admin then needs the .pub file of an identity from
+"symbolon identity new --strict". For a cluster that has switched to strictness later, set SYMBOLON_STRICT_PIN.'
 
 say() { printf '%s\n' "$*" >&2; }
 die() { say "setup.sh: $*" && exit 1; }
@@ -89,10 +92,13 @@ administer() (
   symbolon --genesis "$genesis" --endpoints "${endpoints#,}" "$@"
 )
 
+# key_of CLIENT : prints the public key alone. The file of a strict identity has its opening in a further line.
+key_of() { head -n 1 "$work/$1.pub"; }
+
 # add_to_config CLIENT ROLE : states the client in the cluster's file, unless that has its identity.
 add_to_config() {
   local public
-  public=$(<"$work/$1.pub")
+  public=$(key_of "$1")
   grep -q "^[^#]*$public" "$config" && return
   ! grep -Eq "^[^#]*clients\.[\"']?$1[]\"'. ]" "$config" || die "$config has another identity for $1: its public key is $public"
   say "adding $1 to $config"
@@ -115,14 +121,20 @@ apply_config() {
 
 # register COMPONENT ROLE : gives the component of the current release an identity, unless it has one, and the role.
 register() {
-  local client=$object-$1 public
+  local client=$object-$1 public strict
+  strict=$(setting strict)
   public=$(field secret "$client-identity" 'identity\.pub')
   if [[ -z $public ]]; then
-    symbolon identity new --file "$work/$client" >/dev/null 2>"$work/error" || die "$(<"$work/error")"
+    # With the genesis file, a strict cluster gets a strict identity whatever the release says.
+    symbolon --genesis "$genesis" identity new ${strict:+--strict} --file "$work/$client" >/dev/null 2>"$work/error" ||
+      die "$(<"$work/error")"
     "${kubectl[@]}" create secret generic "$client-identity" \
       --from-file "identity=$work/$client" --from-file "identity.pub=$work/$client.pub"
   else
     base64 --decode <<<"$public" >"$work/$client.pub"
+    # `config apply` would register it, and the service could never act.
+    [[ -z $strict ]] || grep -q '^opening ' "$work/$client.pub" ||
+      die "the Secret $client-identity holds an identity without an ML-DSA key, and the release is strict: replace it"
   fi
   if [[ -n $config ]]; then
     add_to_config "$client" "$2"
@@ -132,19 +144,21 @@ register() {
   administer client add "$client" --public-key "$work/$client.pub" --role "$2" --output json &>"$work/refusal" && return
   # An earlier run has done it, unless the name belongs to another identity.
   if ! grep -q already_exists "$work/refusal" || ! administer client list >"$work/clients" ||
-    ! grep -Eq "^$client +$(<"$work/$client.pub")( |\$)" "$work/clients"; then
+    ! grep -Eq "^$client +$(key_of "$client")( |\$)" "$work/clients"; then
     die "cannot register $client: $(<"$work/refusal")"
   fi
 }
 
 # Nothing is changed until every release and every pod has been asked.
-pods=() waiting=() enrolments=()
+pods=() waiting=() enrolments=() strict_site=''
 for site in "${sites[@]}"; do
   use "$site"
   count=$(setting nodes)
   [[ $count =~ ^[0-9]+$ ]] || die "$site has no valid number of nodes"
   recorded=$(field configmap "$object-genesis" genesis)
   check_genesis "$site" "$recorded"
+  strict=$(setting strict)
+  [[ -z $strict ]] || strict_site=$site
   for ((ordinal = 0; ordinal < count; ordinal++)); do pods+=("$site-$ordinal"); done
 done
 ((${#pods[@]})) || die 'these releases have no nodes'
@@ -152,19 +166,25 @@ for pod in "${pods[@]}"; do
   use "$pod"
   say "asking $pod for its enrolment line"
   line=$(await "$pod" in_pod cat /data/node/enrolment)
-  [[ $line =~ ^symbolon-node:[0-9a-f]+$ ]] || die "$pod has no valid enrolment line"
+  [[ $line =~ ^symbolon-node:[0-9a-f]+(\.[0-9a-f]+)?$ ]] || die "$pod has no valid enrolment line"
   enrolments+=("$line")
   installed=$(in_pod sh -c '[ ! -e /data/node/genesis ] || cat /data/node/genesis')
   check_genesis "$pod" "$installed"
   [[ -n $installed ]] || waiting+=("$pod")
+  # Only the line of a strict node has a dot. A cluster that has switched has nodes of both kinds.
+  if [[ ! -e $genesis && -n $strict_site && $line != *.* ]]; then
+    die "$strict_site is strict, but $pod was created without strict=true: set that, and delete the pod and its claim"
+  elif [[ ! -e $genesis && -z $strict_site && $line == *.* ]]; then
+    die "$pod was created with strict=true: set that again, or delete the pod and its claim"
+  fi
 done
 
 # The file is made here and never taken from a pod, so that no site can choose the administrators.
 if [[ ! -e $genesis ]]; then
   ((${#admins[@]})) || die 'founding a cluster needs --admin'
   mkdir -p "$(dirname "$genesis")"
-  symbolond genesis --name "${name:-${sites[0]##*/}}" "${admins[@]}" --enrolment "${enrolments[@]}" --out "$genesis" 2>&1 |
-    sed '/^pass this line/,$d' >&2
+  symbolond genesis --name "${name:-${sites[0]##*/}}" ${strict_site:+--strict} "${admins[@]}" \
+    --enrolment "${enrolments[@]}" --out "$genesis" 2>&1 | sed '/^pass this line/,$d' >&2
 fi
 sed -n 's/^# //p' "$genesis"
 cluster=$(sed -n 's/^# cluster .* //p' "$genesis")
@@ -175,6 +195,7 @@ for pod in "${waiting[@]}"; do
   if [[ -n ${tickets[$object]:-} ]]; then
     upload "${tickets[$object]}" /tmp/ticket
     ticket=(--ticket /tmp/ticket)
+    [[ -z ${SYMBOLON_STRICT_PIN:-} ]] || ticket+=(--strict-pin "$SYMBOLON_STRICT_PIN")
   fi
   upload "$genesis" /tmp/genesis
   in_pod symbolond join --dir /data/node --cluster "$cluster" "${ticket[@]}" /tmp/genesis ||

@@ -10,6 +10,9 @@ listenAddress: 0.0.0.0
 userId: 10001
 # Leaves that choice to an admission controller, as OpenShift requires.
 platformAssignsUser: false
+# Gives new nodes and services an ML-DSA key, and has setup.sh found a strict cluster (preview). Recommended for a new
+# cluster. It does not switch an existing one: see docs/operating/strict.md.
+strict: false
 
 nodes:
   replicas: 3
@@ -83,6 +86,7 @@ backup:
   enabled: true
   # Further flags of `symbolon backup run`.
   args: []
+  env: []
   storage:
     size: 8Gi
     className: ""

@@ -18,11 +18,14 @@ def restart_function():
 class Administrator:
     """Has an identity in a new home directory, kubectl and the programs."""
 
-    def __init__(self, kubernetes, home):
+    def __init__(self, kubernetes, home, strict=False):
         self.home, self.genesis = home, home / ".config/symbolon/genesis"
         path = f"{BIN}:{Path(kubernetes.tool('kubectl')).parent}:{os.environ['PATH']}"
         self.env = kubernetes.env | {"HOME": str(home), "PATH": path}
-        self.key = self.cli("identity", "new").stdout.strip()
+        self.new_flags = ["--strict"] * strict
+        self.key = self.cli("identity", "new", *self.new_flags).stdout.strip()
+        # A strict cluster needs the whole file.
+        self.public = home / ".config/symbolon/identity.pub" if strict else self.key
 
     def example_file(self, broker):
         """The example for several teams, completed as the guide says."""
@@ -30,15 +33,15 @@ class Administrator:
         text = re.sub(r"^\[clients\.(agent|backup)\]\n(.+\n)+", "", text, flags=re.MULTILINE)
         text = text.replace('["agent"]', f'["{broker}"]').replace("ALICE_KEY", self.key)
         for client in ("bob", "olga", "billing"):
-            key = self.cli("identity", "new", "--file", self.home / client).stdout.strip()
+            key = self.cli("identity", "new", *self.new_flags, "--file", self.home / client).stdout.strip()
             text = text.replace(f"{client.upper()}_KEY", key)
         for custodian in ("carol", "dave", "erin"):
-            run("env", "-C", self.home, BIN / "symbolon", "custodian", "new", custodian)
+            run("env", "-C", self.home, BIN / "symbolon", "custodian", "new", *self.new_flags, custodian)
         return text
 
     def setup(self, *args, env=None, **options):
         script = ROOT / "deploy/helm/setup.sh"
-        return run(script, "--admin", f"alice={self.key}", *args, env=self.env | (env or {}), **options)
+        return run(script, "--admin", f"alice={self.public}", *args, env=self.env | (env or {}), **options)
 
     def cli(self, *args, **options):
         return run(BIN / "symbolon", *args, env=self.env, **options)

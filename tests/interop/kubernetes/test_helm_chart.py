@@ -32,6 +32,7 @@ VALUES = {
         "imagePullSecrets": [{"name": "pull"}],
         "listenAddress": "[::]",
         "userId": 1000650000,
+        "strict": True,
         "nodes": {
             "replicas": 5,
             "zone": "east",
@@ -50,7 +51,7 @@ VALUES = {
             **PLACEMENT,
             **EXTRAS,
         },
-        "backup": {"args": ["--retain", "90d"], **PLACEMENT},
+        "backup": {"args": ["--retain", "90d"], "env": EXTRAS["env"], **PLACEMENT},
         "networkPolicy": {"from": {"nodes": [{"podSelector": {}}]}, "egress": {"agent": [DATABASE]}},
         "monitoring": {"enabled": True, "podMonitor": False, "rules": False},
     },
@@ -98,6 +99,7 @@ def test_every_field_is_in_the_schemas_of_the_oldest_and_the_newest_kubernetes(t
         ({"nodes": {"storage": {"class": "local"}}}, "'class' not allowed"),
         ({"networkPolicy": {"egress": {"agent": [{"too": []}]}}}, "'too' not allowed"),
         ({"userId": 0}, "/userId"),
+        ({"strict": "false"}, "/strict"),
         ({"agent": {"affinity": {"nodeAfinity": {}}}}, "'nodeAfinity' not allowed"),
         ({"agent": {"listeners": ["azure"]}}, "/agent/listeners/0"),
         ({"nodes": {"seal": {"secret": "seal"}}}, "nodes.seal.secret is needed"),
@@ -161,7 +163,21 @@ def test_the_values_of_an_earlier_chart_give_the_same_objects(tool, rendered):
     pod = dict.fromkeys(["affinity", "priorityClassName", "podAnnotations"])
     with_storage = pod | {"storage": dict.fromkeys(["labels", "annotations"])}
     values = {"userId": None, "platformAssignsUser": None, "nodes": with_storage, "backup": with_storage, "agent": pod}
+    values |= {"strict": None, "backup": with_storage | {"env": None}}
     assert objects(render(tool, values)) == objects(rendered["usual"])
+
+
+def test_only_a_strict_release_tells_its_nodes_and_the_script_so(rendered):
+    for values, is_strict in (("usual", False), ("most", True)):
+        [node] = of_kind(rendered[values], "StatefulSet")["prod"]["spec"]["template"]["spec"]["containers"]
+        assert ("--strict" in node["args"]) == is_strict
+        assert ("strict" in of_kind(rendered[values], "ConfigMap")["prod-setup"]["data"]) == is_strict
+
+
+def test_every_pod_takes_further_variables(rendered):
+    """The agent and the backup service of a cluster that has switched get SYMBOLON_STRICT_PIN this way."""
+    for workload in of_kind(rendered["most"], "StatefulSet", "Deployment").values():
+        assert EXTRAS["env"][0] in workload["spec"]["template"]["spec"]["containers"][0]["env"]
 
 
 def test_only_an_agent_that_asks_gets_a_service_account_token(rendered):

@@ -21,8 +21,8 @@ pytestmark = pytest.mark.long
 class DockerAdministrator(Administrator):
     """Has the stand-in for kubectl."""
 
-    def __init__(self, kubernetes, home):
-        super().__init__(kubernetes, home)
+    def __init__(self, kubernetes, home, strict=False):
+        super().__init__(kubernetes, home, strict)
         kubectl = home / "bin/kubectl"
         kubectl.parent.mkdir()
         kubectl.write_text(f'#!/bin/sh\nexec "{sys.executable}" "{Path(__file__).parent}/docker_kubectl.py" "$@"\n')
@@ -278,12 +278,13 @@ def test_two_sites_with_passphrases_form_one_cluster_and_grow(kubernetes, machin
     assert alice.signs()
 
 
-def test_a_release_is_founded_from_the_example_file(kubernetes, machine, alice):
+def test_a_strict_release_is_founded_from_the_example_file(kubernetes, machine, tmp_path):
+    alice = DockerAdministrator(kubernetes, tmp_path, strict=True)
     text = alice.example_file("vault-agent")
     config = alice.home / "cluster.toml"
     arguments = ("--config", config, "filed/vault")
     kubernetes.create_namespace("filed")
-    kubernetes.install("filed", "vault", {"image": machine.image})
+    kubernetes.install("filed", "vault", {"image": machine.image, "strict": True})
     nodes = [machine.start("filed", "statefulset/vault", ordinal) for ordinal in range(3)]
 
     config.write_text(text, encoding="utf-16")
@@ -301,6 +302,7 @@ def test_a_release_is_founded_from_the_example_file(kubernetes, machine, alice):
     assert config.read_text() == completed
     alice.connect(*nodes)
     alice.cli("config", "plan", config)
+    assert json.loads(alice.cli("status", "-o", "json").stdout)["strict"]
     wait_for("every production step", lambda: alice.cli("doctor", "--production", check=False).returncode == 0, 1)
 
     kubernetes.kubectl("filed", "delete", "secret", "vault-agent-identity")

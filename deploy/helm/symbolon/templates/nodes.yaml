@@ -86,6 +86,9 @@ spec:
             - --peer=$(POD_NAME).{{ $domain }}:7400
             - --client=$(POD_NAME).{{ $domain }}:7401
             - {{ print "--zone=" .Values.nodes.zone | quote }}
+            {{- if .Values.strict }}
+            - --strict
+            {{- end }}
             {{- if eq $seal.method "passphrase" }}
             - --passphrase-file=/secrets/seal
             {{- else if eq $seal.method "pkcs11" }}
