@@ -102,7 +102,7 @@ add_to_config() {
   grep -q "^[^#]*$public" "$config" && return
   ! grep -Eq "^[^#]*clients\.[\"']?$1[]\"'. ]" "$config" || die "$config has another identity for $1: its public key is $public"
   say "adding $1 to $config"
-  printf '\n[clients."%s"]\npublic_key = "%s"\nroles = ["%s"]\n' "$1" "$public" "$2" >>"$config"
+  printf '\n[clients."%s"]\npublic_key = "%s"\nroles = ["%s"]\n' "$1" "$(xargs <"$work/$1.pub")" "$2" >>"$config"
 }
 
 # Applies the cluster's file. Keys wait until the backup service has reported, and its pod has only just got its identity.

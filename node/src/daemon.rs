@@ -28,6 +28,8 @@ use symbolon_protocol::attestation::Quote;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::genesis::Member;
 use symbolon_protocol::id::{Digest, NodeId};
+use symbolon_protocol::internal::strict::NodeKey;
+use symbolon_protocol::internal::strict::vouching_identity;
 use symbolon_protocol::state::records::STATE_VERSION;
 use symbolon_protocol::state::view::Check;
 use symbolon_rpc::anonymous::Meter;
@@ -219,6 +221,16 @@ fn check_boot(slots: &SlotFile, store: &RocksStore) -> Result<(), String> {
     ))
 }
 
+/// The line with the key that a switch to strictness binds to this node. The node may be running.
+///
+/// # Errors
+/// When its files cannot be read, or its identity cannot be unsealed.
+pub fn strict_key(config: &Path) -> Result<String, String> {
+    drop(harden_process());
+    let loaded = load(config, None)?;
+    Ok(NodeKey::of(&loaded.identity, &loaded.genesis.cluster_id()).to_string())
+}
+
 /// Runs a node until it is told to stop or must stop; with a join ticket when it was not a member from the beginning.
 ///
 /// # Errors
@@ -340,16 +352,16 @@ async fn serve(
     let client_tls = tls::client_server_config(&identity).map_err(|e| e.to_string())?;
     let vouching = Vouching::of_node(&genesis, &identity);
     let peer_acceptor = Acceptor::new(peer_tls, vouching.clone());
-    let client_acceptor = Acceptor::new(client_tls, vouching);
+    let client_acceptor = Acceptor::new(client_tls, vouching.clone());
     let transport =
-        Links::new(&identity, &genesis, arrival, PeerBoots::new(store.clone()), known.clone(), workers.clone());
+        Links::new(&identity, &vouching, arrival, PeerBoots::new(store.clone()), known.clone(), workers.clone());
     let transport = transport.map_err(|e| e.to_string())?;
     let overrides = Arc::new(AddressOverrides::new(config.peer_addresses.clone()));
     let scrubber = Arc::new(Scrubber::start(reloader.path(), &config, store.clone(), &vault));
     let tpm = config.tpm().map(|tpm| Arc::new(tpm.into()));
     let parts = Parts {
         me,
-        identity,
+        identity: vouching_identity(&identity),
         genesis,
         boot,
         store,

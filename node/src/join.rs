@@ -8,7 +8,7 @@ use symbolon_files::{escape, input, output, secret};
 use symbolon_protocol::genesis::{Genesis, MemberRole};
 use symbolon_protocol::id::{ClusterId, NodeId};
 use symbolon_protocol::internal::strict::Strictness;
-use symbolon_protocol::internal::strict::{follow_ticket_file, ticket_bytes, ticket_file};
+use symbolon_protocol::internal::strict::{Assurance, Pin, VOUCHED_TICKET_BYTES, follow_ticket_file, ticket_file};
 use symbolon_protocol::limits;
 use symbolon_protocol::membership::Followed;
 
@@ -56,6 +56,8 @@ pub struct Join<'a> {
     pub ticket: Option<&'a Path>,
     /// The expected cluster id. Without it, the operator is asked.
     pub cluster: Option<ClusterId>,
+    /// The pin of a cluster that has switched to strictness.
+    pub strict_pin: Option<Pin>,
 }
 
 /// Checks that the cluster has this node, has the operator confirm it, and stores genesis and ticket. It can be repeated.
@@ -69,6 +71,7 @@ pub fn join(join: &Join<'_>) -> Result<String, String> {
         return Err(format!("this is the genesis of cluster {cluster}, not of {expected}"));
     }
     let followed = join.ticket.map_or_else(|| Ok(Followed::genesis(&genesis)), |path| follow(path, &genesis))?;
+    check_pin(&followed, join.strict_pin)?;
     let path = join.directory.join("symbolond.toml");
     if matches!(path.try_exists(), Ok(false)) {
         return Err(format!("{} holds no node: run `symbolond init` first", join.directory.display()));
@@ -97,9 +100,20 @@ pub fn join(join: &Join<'_>) -> Result<String, String> {
     })
 }
 
+/// Refuses a ticket that does not have the pin which the operator was told.
+pub(crate) fn check_pin(ticket: &Followed, known: Option<Pin>) -> Result<(), String> {
+    Assurance::of(ticket).check_pin(known).map_err(|refusal| {
+        format!(
+            "the ticket is refused: {}. Install it with `symbolond join --ticket FILE --strict-pin PIN`, and the pin that \
+             an administrator's `symbolon cluster strict status` shows",
+            refusal.message
+        )
+    })
+}
+
 fn follow(ticket: &Path, genesis: &Genesis) -> Result<Followed, String> {
     let failed = |why: String| format!("{}: {why}", secret::show_path(ticket));
-    let text = input::read_lines(ticket, ticket_bytes(genesis)).map_err(|error| failed(error.to_string()))?;
+    let text = input::read_lines(ticket, VOUCHED_TICKET_BYTES).map_err(|error| failed(error.to_string()))?;
     follow_ticket_file(&text, genesis).map_err(failed)
 }
 

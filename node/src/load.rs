@@ -8,11 +8,12 @@ use symbolon_files::output::Output;
 use symbolon_protocol::genesis::{Genesis, Member};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::identity::{Identity, PublicKey};
-use symbolon_protocol::internal::strict::{follow_ticket_file, ticket_bytes, ticket_file};
+use symbolon_protocol::internal::strict::{VOUCHED_TICKET_BYTES, follow_ticket_file, ticket_file};
 use symbolon_protocol::membership::Followed;
 
 use crate::account::as_owner;
 use crate::config::Config;
+use crate::join::check_pin;
 use crate::link::member_with;
 use crate::seal::staging::{DirectoryLock, Staging};
 use crate::seal::{IdentityFile, SealKey};
@@ -63,9 +64,17 @@ impl Loaded {
 /// Follows the ticket that was given now, else in the configuration, else at an earlier start.
 fn follow_ticket(config: &Config, genesis: &Genesis, given: Option<&Path>) -> Result<Followed, String> {
     let kept = config.data.join(TICKET);
-    let path = given.or(config.ticket.as_deref()).or_else(|| kept.exists().then_some(kept.as_path()));
-    let Some(path) = path else { return Ok(Followed::genesis(genesis)) };
-    let text = read_lines(path, ticket_bytes(genesis)).map_err(|e| format!("{}: {e}", path.display()))?;
+    let Some(path) = given.or(config.ticket.as_deref()) else {
+        return if kept.exists() { read_ticket(&kept, genesis) } else { Ok(Followed::genesis(genesis)) };
+    };
+    let followed = read_ticket(path, genesis)?;
+    // Only `symbolond join` installs a ticket with a switch, and no other ticket replaces its pin.
+    let pin = read_ticket(&kept, genesis).ok().and_then(|installed| installed.pin());
+    check_pin(&followed, pin).map(|()| followed)
+}
+
+fn read_ticket(path: &Path, genesis: &Genesis) -> Result<Followed, String> {
+    let text = read_lines(path, VOUCHED_TICKET_BYTES).map_err(|e| format!("{}: {e}", path.display()))?;
     follow_ticket_file(&text, genesis).map_err(|e| format!("{}: {e}", path.display()))
 }
 

@@ -14,7 +14,7 @@ use symbolon_node::{account, daemon, join, setup, split};
 use symbolon_protocol::genesis::Enrolment;
 use symbolon_protocol::id::{ClusterId, Name};
 use symbolon_protocol::identity::PublicKey;
-use symbolon_protocol::internal::strict::{Strictness, is_opening_of};
+use symbolon_protocol::internal::strict::{Pin, Strictness, opening_of};
 
 /// A signature allocates many small things.
 #[cfg(feature = "jemalloc")]
@@ -73,6 +73,9 @@ enum Command {
     /// Show or change how the node's secrets are sealed
     #[command(subcommand)]
     Seal(SealCommand),
+    /// Print this node's key for `symbolon cluster strict switch`
+    #[command(help_template = usage::with_example(&["sudo symbolond strict-key --config /var/lib/symbolon/symbolond.toml"]))]
+    StrictKey(ConfigArgs),
     /// Create and run a local development cluster
     #[command(help_template = usage::with_example(&["symbolond dev --dir cluster --nodes 3"]))]
     Dev(DevArgs),
@@ -186,6 +189,9 @@ struct JoinArgs {
     /// Join ticket, for a node that is not in the genesis file
     #[arg(long, value_name = "FILE")]
     ticket: Option<PathBuf>,
+    /// Pin of a cluster that has switched to strictness, from `symbolon cluster strict status`
+    #[arg(long, value_name = "PIN", requires = "ticket")]
+    strict_pin: Option<Pin>,
     /// Then run `systemctl enable --now symbolond`; the packaged unit uses /var/lib/symbolon
     #[arg(long)]
     start: bool,
@@ -325,12 +331,13 @@ fn work(command: Command) -> Result<String, String> {
             daemon::handover::deal(&config.config, &invitation, &fingerprint, &out)
         }
         Command::Genesis(args) => genesis(args),
-        Command::Join(JoinArgs { dir, genesis, cluster, ticket, start }) => {
+        Command::Join(JoinArgs { dir, genesis, cluster, ticket, strict_pin, start }) => {
             print(&join::join(&join::Join {
                 directory: &dir,
                 genesis: &genesis,
                 ticket: ticket.as_deref(),
                 cluster,
+                strict_pin,
             })?)?;
             if start {
                 join::start_service()?;
@@ -345,6 +352,7 @@ fn work(command: Command) -> Result<String, String> {
         Command::Check(args) => {
             load_and_warn(&args.config.config).and_then(|_| daemon::check(&args.config.config, args.store, warn))
         }
+        Command::StrictKey(args) => daemon::strict_key(&args.config),
         Command::Repair(args) => daemon::repair(&args.config),
         Command::Health(args) => daemon::ask_health(&args.config),
         Command::Ready(args) => daemon::ask_ready(&args.config),
@@ -435,7 +443,7 @@ fn administrator_key(argument: &str, strictness: Strictness) -> Result<PublicKey
     let bytes = if is_inline { argument.into() } else { input::read(Path::new(argument), input::SMALL_BYTES)? };
     let key = PublicKey::from_bytes(&public_key::parse(&bytes)?)?;
     let text = String::from_utf8_lossy(&bytes);
-    if strictness.is_strict() && !public_key::split_opening(&text).1.is_some_and(|text| is_opening_of(text, &key)) {
+    if strictness.is_strict() && public_key::split_opening(&text).1.and_then(|text| opening_of(text, &key)).is_none() {
         return Err(
             "a strict cluster needs the whole .pub file of an identity from `symbolon identity new --strict`".into()
         );

@@ -259,10 +259,7 @@ pub fn genesis(
             ));
         }
         if of_node.is_strict() && !strictness.is_strict() {
-            return Err(format!(
-                "node `{}` was created for a strict cluster, and a cluster cannot become strict later: add --strict",
-                member.name
-            ));
+            return Err(format!("node `{}` was created for a strict cluster: add --strict", member.name));
         }
         if learners.contains(&member.name) {
             member.role = MemberRole::Learner;

@@ -95,12 +95,14 @@ pub mod session {
 
 /// The backup service, its folder, and restores from it.
 pub mod backup {
+    pub use crate::api::backup::folder::DealingsFile;
     pub use crate::api::backup::folder::{Chain, CustodianKey, Dealings, Receipts, Seat, StateFile, complete_dealers};
     pub use crate::api::backup::indexed::{
         Dealer, Dealt, HEADER as HANDOVER_HEADER, HandoverWriter, INDEX_BYTES, Place, Places,
         THIRD_HEADER as THIRD_HANDOVER_HEADER, header as handover_header, verify_index,
     };
     pub use crate::api::backup::later::{LaterChanges, Withdrawal};
+    pub use crate::api::backup::saved::{Basis, state_digest};
     pub use crate::api::backup::saved::{Provenance, SavedState, choose as choose_state};
     pub use crate::format::v3::backup::{DealingsReceipt, IncrementManifest, WrittenDealings};
     pub use crate::state::backup::additions::{Additions, NextCustodians};
@@ -136,26 +138,38 @@ pub mod rsa_generation {
 
 /// Strict clusters: identities that commit to an ML-DSA key, their vouchers, and where those are checked.
 pub mod strict {
+    pub use crate::api::audit::vouched::{is_vouched_checkpoint, votes_line};
     pub use crate::api::strict::{
         Binding, End, PREAMBLE_BYTES, signatures_of_call, signatures_of_envelope, signatures_of_work,
     };
+    pub use crate::api::voters::{Assurance, VoterProof, Votes};
     pub use crate::base::identity::committing::{
         CommittingKey, Opening, OwnSignature, committing_identity, forging_identity, reproducible_identity,
+        reproducible_vouching_identity, vouching_identity,
     };
+    pub use crate::base::identity::scope::{SharedScope, VoucherScope};
     pub use crate::base::identity::voucher::{
         Signed, VOUCHER_SIGNATURES, Voucher, VoucherError, Vouchers, is_unvouched,
     };
     pub use crate::command::membership::vouched::{
-        chain_on_curve, follow_on_curve, follow_ticket_file, take_links, ticket_bytes, ticket_file,
+        chain_on_curve, chain_vouchers, follow_on_curve, follow_ticket_file, take_links, ticket_file,
     };
-    pub use crate::command::vouched::{VOUCHED_ENTRY_BYTES, VouchedEntry, signatures_of_request, unwrap, wrap};
-    pub use crate::format::v5::enrolment::{enrolment_line, is_opening_of, opening_text, parse_enrolment};
+    pub use crate::command::request::strict::StrictCommand;
+    pub use crate::command::vouched::{
+        VOUCHED_ENTRY_BYTES, VOUCHED_TICKET_BYTES, VouchedEntry, signatures_of_request, unwrap, wrap,
+    };
+    pub use crate::format::v5::enrolment::{enrolment_line, opening_of, opening_text, parse_enrolment};
+    pub use crate::format::v5::statement::{SetSummary, VoterStatement};
     pub use crate::format::v5::strictness::Strictness;
+    pub use crate::format::v5::switch::{NodeKey, Pin, Switch};
+    pub use crate::format::v5::vouched::Vouched;
     pub use crate::holder::fresh::vouched::{
         ActivationProof, ProofError, activation_leaf, check_began, check_report_vouchers, claim_of_request,
     };
+    pub use crate::state::cluster::strict::commands::{check_history, check_sets};
+    pub use crate::state::cluster::strict::switch::{Blocker, Readiness, SwitchRecord, switch_record};
     pub use crate::state::cluster::strict::{
-        check_entry_vouchers, check_strict_command, identity_of, link_vouchers, signatures_of_payload,
+        check_entry_vouchers, identity_of, link_vouchers, signatures_of_payload, vouchers_of_links,
     };
 }
 

@@ -18,7 +18,7 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 use tonic::transport::{Channel, Endpoint, Uri};
 
 use crate::serve::{CONNECTION_WINDOW_BYTES, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, STREAM_WINDOW_BYTES};
-use crate::strict::{ALPN_STRICT, Vouching};
+use crate::strict::{ALPN_STRICT, Guard, Guarded, Vouching};
 use crate::tls::{self, SERVER_NAME};
 
 /// The wait for a name that has never resolved. glibc waits 5 s for each silent name server.
@@ -189,8 +189,11 @@ pub fn vouched_channel(
     connect_timeout: Duration,
     on_connect: impl Fn(PublicKey) + Clone + Send + 'static,
 ) -> Channel {
-    if vouching.is_some() {
-        Arc::make_mut(&mut config).alpn_protocols = vec![ALPN_STRICT.to_vec()];
+    if let Some(vouching) = &vouching {
+        // The node chooses. A strict one chooses the preambles even if this program has not heard of its switch.
+        let offered = &mut Arc::make_mut(&mut config).alpn_protocols;
+        offered.retain(|_| !vouching.is_strict());
+        offered.push(ALPN_STRICT.to_vec());
     }
     let connector = TlsConnector::from(config);
     let address: Arc<str> = address.into();
@@ -208,12 +211,13 @@ pub fn vouched_channel(
             let vouching = vouching.clone();
             async move {
                 let mut stream = connect(&address, &connector, connect_timeout).await?;
-                if let Some(vouching) = vouching {
-                    timeout(connect_timeout, vouching.dial(&mut stream)).await??;
-                }
+                let guard = match vouching {
+                    Some(vouching) => timeout(connect_timeout, vouching.dial(&mut stream)).await??,
+                    None => Guard::default(),
+                };
                 let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
                 on_connect(tls::peer_key(certificates).map_err(io::Error::other)?);
-                io::Result::Ok(TokioIo::new(stream))
+                io::Result::Ok(TokioIo::new(Guarded { stream, guard }))
             }
         }))
 }

@@ -27,7 +27,7 @@ use tonic::transport::server::Connected;
 
 use crate::anonymous::{self, Account, Admission, Budget};
 pub use crate::connect::{channel, listens};
-use crate::strict::{ALPN_STRICT, Vouching};
+use crate::strict::{ALPN_STRICT, Guard, Guarded, Vouching};
 use crate::tls::{self, ALPN_H2};
 
 /// How long a connection may be idle before an HTTP/2 keepalive ping is sent.
@@ -80,35 +80,39 @@ pub struct PeerInfo {
     pub(crate) permits: Arc<Semaphore>,
 }
 
-/// How a listener takes a connection: by a TLS handshake and, in a strict cluster, by preambles.
+/// How a listener takes a connection: by a TLS handshake and, if either side is strict, by preambles.
 #[derive(Clone)]
 pub struct Acceptor {
     tls: TlsAcceptor,
-    vouching: Option<Vouching>,
+    /// With the handshake that prefers the preambles, for when the cluster is strict.
+    vouching: Option<(Vouching, TlsAcceptor)>,
 }
 
 impl Acceptor {
-    /// In a strict cluster, a client may still connect without the preamble, to fetch the genesis file. A peer may not.
+    /// Until its cluster is strict, a node exchanges preambles only with those who insist, because they know of a switch
+    /// that it has missed.
     #[must_use]
-    pub fn new(mut config: Arc<ServerConfig>, vouching: Option<Vouching>) -> Self {
-        if vouching.is_some() {
-            Arc::make_mut(&mut config).alpn_protocols.insert(0, ALPN_STRICT.to_vec());
-        }
-        Self { tls: config.into(), vouching }
+    pub fn new(config: Arc<ServerConfig>, vouching: Vouching) -> Self {
+        let offering = |protocols: [&[u8]; 2]| {
+            let mut config = ServerConfig::clone(&config);
+            config.alpn_protocols = protocols.map(<[u8]>::to_vec).into();
+            TlsAcceptor::from(Arc::new(config))
+        };
+        Self { tls: offering([ALPN_H2, ALPN_STRICT]), vouching: Some((vouching, offering([ALPN_STRICT, ALPN_H2]))) }
     }
 
-    async fn accept(&self, tcp: TcpStream) -> io::Result<(TlsStream<TcpStream>, Option<PublicKey>)> {
+    async fn accept(&self, tcp: TcpStream) -> io::Result<(Guarded<TlsStream<TcpStream>>, Option<PublicKey>)> {
         tcp.set_nodelay(true)?;
-        let mut tls = self.tls.accept(tcp).await?;
-        let (_, session) = tls.get_ref();
+        let strict = self.vouching.as_ref().filter(|(vouching, _)| vouching.is_strict());
+        let mut stream = strict.map_or(&self.tls, |(_, tls)| tls).accept(tcp).await?;
+        let (_, session) = stream.get_ref();
         let peer = session.peer_certificates().map(tls::peer_key).transpose().map_err(io::Error::other)?;
-        let is_plain_http = session.alpn_protocol() == Some(ALPN_H2);
-        match &self.vouching {
-            Some(vouching) if peer.is_some() || !is_plain_http => vouching.accept(&mut tls, peer).await?,
-            _ if is_plain_http => {}
+        let guard = match (session.alpn_protocol(), &self.vouching) {
+            (Some(ALPN_H2 | ALPN_STRICT), Some((vouching, _))) => vouching.accept(&mut stream, peer).await?,
+            (Some(ALPN_H2), None) => Guard::default(),
             _ => return Err(io::Error::other("the client did not negotiate HTTP/2 (h2)")),
-        }
-        Ok((tls, peer))
+        };
+        Ok((Guarded { stream, guard }, peer))
     }
 }
 
@@ -247,7 +251,7 @@ impl Handshaker {
             return;
         }
         let preface = Preface { missing: PREFACE_BYTES, deadline: Box::pin(sleep(self.deadline)) };
-        let is_vouched = tls.get_ref().1.alpn_protocol() == Some(ALPN_STRICT);
+        let is_vouched = tls.stream.get_ref().1.alpn_protocol() == Some(ALPN_STRICT);
         let permits = Arc::new(Semaphore::new(STREAMED));
         let connection = Conn {
             tls,
@@ -323,7 +327,7 @@ struct Preface {
 /// A connection with its handshake done; it holds its slots until it is dropped.
 #[derive(Debug)]
 pub struct Conn {
-    tls: TlsStream<TcpStream>,
+    tls: Guarded<TlsStream<TcpStream>>,
     info: PeerInfo,
     admission: Admission,
     preface: Option<Preface>,

@@ -23,7 +23,7 @@ TOOL_PARTS = ("venv", "servers", "cosign", "sops", "terraform", "pkilint")
 SLOWEST_GROUPS = ("suites", "engines", "test_pki_issuers", "test_sealing", "test_kube_apiserver", "test_hvac_suite")
 # Settings that would send a client elsewhere, or give it the developer's credentials.
 FOREIGN_VARIABLES = re.compile(
-    r"(AWS|BOTO|CLOUDSDK|ETCD|GOOGLE|GRPC|KUBE|SOPS|SYMBOLON_(?!BIN|REQUIRE)|TF_|VAULT|XDG).*|.*_(PROXY|CA_BUNDLE)",
+    r"(AWS|BOTO|CLOUDSDK|ETCD|GOOGLE|GRPC|KUBE|SOPS|SYMBOLON_(?!BIN|REQUIRE|TEST_STRICT)|TF_|VAULT|XDG).*|.*_(PROXY|CA_BUNDLE)",
     re.IGNORECASE,
 )
 

@@ -18,6 +18,7 @@ use tempfile::TempDir;
 
 use crate::cli::{Cli, public_key, run};
 use crate::network::Network;
+use crate::raw::vouch_for;
 use crate::{PATIENCE, Slot, binary, eventually, say, wait_until, workspace};
 
 /// How long a node may take to stop when it is asked to.
@@ -352,7 +353,7 @@ impl Cluster {
         let identity = Strictness::of(self.genesis()).generate(&mut OsRng);
         let path = self.scratch(file);
         symbolon_client::keyfile::create(&path, &identity).expect("an identity file");
-        (path, identity)
+        (path, vouch_for(identity))
     }
     /// A new client, registered under its name with a role on a pattern of keys.
     #[track_caller]
@@ -370,7 +371,9 @@ impl Cluster {
     /// When it cannot be read.
     #[must_use]
     pub fn administrator(&self) -> Identity {
-        symbolon_client::keyfile::load(&self.cli.path("SYMBOLON_IDENTITY")).expect("the administrator's identity")
+        vouch_for(
+            symbolon_client::keyfile::load(&self.cli.path("SYMBOLON_IDENTITY")).expect("the administrator's identity"),
+        )
     }
 
     /// A node's identity.

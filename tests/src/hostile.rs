@@ -63,7 +63,7 @@ impl Hostile {
         let inside = hostile.runtime.enter();
         for (node, member) in &genesis.members {
             let config = tls::peer_client_config(identity, member.key).expect("a TLS configuration");
-            let vouching = Vouching::of_node(genesis, identity);
+            let vouching = Some(Vouching::of_node(genesis, identity));
             hostile.peers.insert(*node, vouched_channel(member.peer_address.clone(), config, vouching, CONNECT, drop));
         }
         drop(inside);

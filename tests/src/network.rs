@@ -138,12 +138,10 @@ impl Gate {
             TlsConnector::from(client).connect(name, TcpStream::connect(&self.behind).await?).await
         };
         let mut far = timeout(HANDSHAKE, dialled).await.ok()?.ok()?;
-        let [as_listener, as_dialler] =
-            [self.node, dialler].map(|node| Vouching::of_node(&self.genesis, self.identity(node)?));
-        if let Some((as_listener, as_dialler)) = as_listener.zip(as_dialler) {
-            timeout(HANDSHAKE, as_dialler.dial(&mut far)).await.ok()?.ok()?;
-            timeout(HANDSHAKE, as_listener.accept(&mut near, Some(key))).await.ok()?.ok()?;
-        }
+        let as_dialler = Vouching::of_node(&self.genesis, self.identity(dialler)?);
+        timeout(HANDSHAKE, as_dialler.dial(&mut far)).await.ok()?.ok()?;
+        let as_listener = Vouching::of_node(&self.genesis, self.identity(self.node)?);
+        timeout(HANDSHAKE, as_listener.accept(&mut near, Some(key))).await.ok()?.ok()?;
         let _ = (near.get_ref().0.set_nodelay(true), far.get_ref().0.set_nodelay(true));
         if carry(&mut near, &mut far, there, back).await {
             reset(near.get_ref().0);

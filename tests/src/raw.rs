@@ -1,6 +1,7 @@
 //! A client without the client library: it sends what it is told to.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rand_core::{OsRng, RngCore as _};
@@ -8,8 +9,10 @@ use symbolon_protocol::error::Refusal;
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::{KeyId, RequestId};
 use symbolon_protocol::identity::Identity;
+use symbolon_protocol::internal::envelope::{Envelope, EnvelopeAnswer};
 use symbolon_protocol::internal::strict::{CommittingKey, Voucher, Vouchers};
 use symbolon_protocol::request::{Action, MessageDigest, Purpose, RequestBody, SignedRequest, VersionSelector};
+use symbolon_protocol::wire::{decode, encode};
 use symbolon_rpc::connect::vouched_channel;
 use symbolon_rpc::strict::Vouching;
 use symbolon_rpc::v1::symbolon_client::SymbolonClient;
@@ -44,17 +47,21 @@ impl Raw {
     /// When no runtime or no TLS configuration can be had.
     #[must_use]
     pub fn connect(genesis: &Genesis, address: &str) -> Self {
+        Self::connect_with(genesis, address, Some(Vouching::of_genesis(genesis)))
+    }
+
+    /// Connects like a release that knows no strict clusters.
+    #[must_use]
+    pub fn connect_as_released(genesis: &Genesis, address: &str) -> Self {
+        Self::connect_with(genesis, address, None)
+    }
+
+    fn connect_with(genesis: &Genesis, address: &str, vouching: Option<Vouching>) -> Self {
         let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
         let members = tls::only(genesis.members.values().map(|member| member.key));
         let config = tls::client_config(members).expect("a TLS configuration");
         let inside = runtime.enter();
-        let client = SymbolonClient::new(vouched_channel(
-            address.to_owned(),
-            config,
-            Vouching::of_client(genesis),
-            CONNECT,
-            drop,
-        ));
+        let client = SymbolonClient::new(vouched_channel(address.to_owned(), config, vouching, CONNECT, drop));
         drop(inside);
         Self { runtime, client, state_version: None, vouchers: Vouchers::default() }
     }
@@ -78,8 +85,12 @@ impl Raw {
 
     fn call(&self, request: &SignedRequest) -> v1::Call {
         let state_version = self.state_version.unwrap_or(0);
-        let vouchers = self.vouchers.to_field().into();
-        v1::Call { all_suites: self.state_version.is_some(), state_version, vouchers, ..call(request) }
+        v1::Call { all_suites: self.state_version.is_some(), state_version, ..self.plain_call(request) }
+    }
+
+    fn plain_call(&self, request: &SignedRequest) -> v1::Call {
+        let call = call(request);
+        if self.vouchers.is_empty() { call } else { v1::Call { vouchers: self.vouchers.to_field().into(), ..call } }
     }
 
     /// Sends an ordered request.
@@ -90,7 +101,7 @@ impl Raw {
     /// # Panics
     /// When it does not answer.
     pub fn order(&mut self, request: &SignedRequest) -> Result<v1::OrderReply, Refusal> {
-        let call = v1::Call { vouchers: self.vouchers.to_field().into(), ..call(request) };
+        let call = self.plain_call(request);
         let Self { runtime, client, .. } = self;
         wait(runtime, client.order(call))
     }
@@ -106,6 +117,23 @@ impl Raw {
         let sign = v1::SignCall { call: Some(self.call(request)), ..sign_call(request, messages) };
         let Self { runtime, client, .. } = self;
         wait(runtime, client.sign(sign))
+    }
+
+    /// Sends an envelope with these vouchers beside it.
+    ///
+    /// # Errors
+    /// What the node answers.
+    ///
+    /// # Panics
+    /// When it does not answer.
+    pub fn post(&mut self, envelope: &Envelope, vouchers: &Vouchers) -> Result<EnvelopeAnswer, Refusal> {
+        let call = v1::SignCall {
+            envelope: encode(envelope).into(),
+            vouchers: vouchers.to_field().into(),
+            ..Default::default()
+        };
+        let Self { runtime, client, .. } = self;
+        Ok(decode(&wait(runtime, client.sign(call))?.envelope).expect("the answer of an honest node"))
     }
 
     /// Sends requests for signatures in one stream, all at once; their answers in their order.
@@ -194,6 +222,22 @@ fn sign_call(request: &SignedRequest, messages: &[&[u8]]) -> v1::SignCall {
     v1::SignCall { call: Some(call(request)), messages, ..Default::default() }
 }
 
+/// The committing identities that tests have taken from their clusters. Their requests get vouchers unasked.
+static VOUCHING: Mutex<Vec<Arc<CommittingKey>>> = Mutex::new(Vec::new());
+
+pub(crate) fn vouch_for(identity: Identity) -> Identity {
+    VOUCHING.lock().expect("a sound list").extend(CommittingKey::of(&identity).cloned());
+    identity
+}
+
+fn known_vouchers(request: &SignedRequest) -> Vouchers {
+    let Ok(body) = request.unverified_body() else { return Vouchers::default() };
+    let keys = VOUCHING.lock().expect("a sound list");
+    let vouch =
+        |signature| keys.iter().find_map(|key| Voucher::new(key, &body.cluster, &[key.recall(signature)?]).ok());
+    Vec::from_iter(request.signatures.iter().filter_map(|one| vouch(&one.signature))).iter().collect()
+}
+
 /// A request as it travels.
 fn call(request: &SignedRequest) -> v1::Call {
     let signatures = request.signatures.iter().map(|one| {
@@ -215,7 +259,7 @@ fn call(request: &SignedRequest) -> v1::Call {
         all_commands: false,
         state_version: 0,
         current: None,
-        vouchers: Default::default(),
+        vouchers: known_vouchers(request).to_field().into(),
     }
 }
 

@@ -126,7 +126,7 @@ impl Minter {
     }
 
     pub(crate) fn strictness(&self) -> Strictness {
-        Strictness::of(self.owner.client().trust().genesis())
+        self.owner.client().trust().strictness()
     }
 
     /// The PKCE verifier of a sign-in, which any agent with this broker can finish.
@@ -171,7 +171,9 @@ impl Sessions {
         if !bool::from(minter.token(purpose, nonce).as_bytes().ct_eq(token.as_bytes())) {
             return None;
         }
-        let digest: [u8; 32] = Sha256::digest(token).into();
+        // After a switch, the same token stands for another identity.
+        let digest: [u8; 32] =
+            Sha256::new_with_prefix([u8::from(minter.strictness().is_strict())]).chain_update(token).finalize().into();
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         let [newer, older] = &mut *recent;
         let known = newer.get(&digest).cloned().or_else(|| older.remove(&digest));

@@ -1,8 +1,10 @@
 //! One identity's handle to the cluster, with its caches and its batches.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
+use crate::base::exposure;
 use symbolon_client::batch::BatchSigner;
 use symbolon_client::batch::batcher::Batcher;
 use symbolon_client::connection::Connection;
@@ -33,6 +35,20 @@ const CHANGE_TIMEOUT_FACTOR: f32 = 2.5;
 
 fn with_change_timeout(client: &Client) -> Client {
     client.with_deadline(client.deadline().mul_f32(CHANGE_TIMEOUT_FACTOR))
+}
+
+/// Watches for the switch to strictness, which changes the identities of tokens and the logins that are safe. An idle
+/// agent would otherwise learn of it only after its next login.
+async fn follow_switch(backend: Weak<Backend>) {
+    const INTERVAL: Duration = Duration::from_secs(1);
+    while let Some(backend) = backend.upgrade().filter(|backend| backend.client.awaits_switch()) {
+        backend.client.refresh_members().await;
+        drop(backend);
+        tokio::time::sleep(INTERVAL).await;
+    }
+    if backend.upgrade().is_some_and(|backend| backend.client.trust().strictness().is_strict()) {
+        exposure::note_strict();
+    }
 }
 
 fn token_secret(identity: &Identity) -> Zeroizing<[u8; 32]> {
@@ -72,7 +88,9 @@ impl Backend {
             None => tracing::warn!("trying another node: {}", escape::line(&refusal.message)),
         }));
         let token_secret = token_secret(&config.identity);
-        Ok(Self::new(connection.connect(config).await?, settings.new_keys, token_secret, Known::default()))
+        let backend = Self::new(connection.connect(config).await?, settings.new_keys, token_secret, Known::default());
+        tokio::spawn(follow_switch(Arc::downgrade(&backend)));
+        Ok(backend)
     }
 
     /// The access of a session, over the same connections.

@@ -6,6 +6,7 @@ pub(crate) mod audit;
 pub(crate) mod calls;
 pub(crate) mod config;
 pub(crate) mod error;
+pub(crate) mod exposure;
 pub(crate) mod fields;
 pub(crate) mod files;
 pub(crate) mod metrics;

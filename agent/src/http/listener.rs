@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::base::exposure;
 use hyper::StatusCode;
 use hyper::http::uri::Authority;
 use hyper::service::service_fn;
@@ -71,6 +72,7 @@ impl Listener {
             let hint = "set [tls] in the file of --config; `symbolon-agent --init DIR` writes one";
             return Err(misconfigured(format!("--{name} {shown} is not on loopback, so it needs TLS"), hint));
         }
+        exposure::note_listener(name, address);
         Ok(Self { service, listener: socket::listen(address).await?, access })
     }
 

@@ -9,6 +9,7 @@ use symbolon_protocol::audit::question::{
 use symbolon_protocol::certificate::KeyCertificate;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{Name, Threshold};
+use symbolon_protocol::internal::strict::votes_line;
 use symbolon_protocol::request::Action;
 use symbolon_protocol::state::log_key::{LOG_KEY, least_threshold};
 use symbolon_protocol::wire::Wire;
@@ -168,7 +169,22 @@ impl Client {
                 _ => Ok((signed, file)),
             }
         };
-        self.ask_audit(Question::Checkpoint { since: old }, check).await
+        let (mut signed, mut file) = self.ask_audit(Question::Checkpoint { since: old }, check).await?;
+        self.add_votes(&mut signed.note, &signed.checkpoint).await?;
+        file.checkpoint = signed.note.clone();
+        Ok((signed, file))
+    }
+
+    /// In a strict cluster, has a majority of the voters vouch for a checkpoint, since the log key is on the curve.
+    async fn add_votes(&self, note: &mut Note, checkpoint: &Checkpoint) -> Result<(), Error> {
+        if self.trust().is_strict() {
+            self.list_members().await?;
+        }
+        let proof = self.prove_history(checkpoint.size, checkpoint.root).await?;
+        let line = proof.map(|proof| votes_line(checkpoint, &proof.votes));
+        note.signatures.retain(|other| line.as_ref().is_none_or(|line| other.name != line.name));
+        note.signatures.extend(line);
+        Ok(())
     }
 
     /// Fetches and verifies the inclusion proof of an entry.
@@ -186,12 +202,14 @@ impl Client {
                 (Target::Request(_), Shown::Hash(_)) => false,
             };
             if is_meant && proven.is_in(&checkpoint) {
-                Ok((InclusionFile { proven, checkpoint: note }, key))
+                Ok((InclusionFile { proven, checkpoint: note }, key, checkpoint))
             } else {
                 Err(bad("answers with no proof, or with a proof of another entry"))
             }
         };
-        self.ask_audit(Question::Prove(target), check).await
+        let (mut file, key, checkpoint) = self.ask_audit(Question::Prove(target), check).await?;
+        self.add_votes(&mut file.checkpoint, &checkpoint).await?;
+        Ok((file, key))
     }
 
     /// Fetches consecutive entries from an index on, and verifies the inclusion proof of each under a checkpoint.

@@ -9,6 +9,8 @@ use serde_json::{Map, Value};
 use symbolon_protocol::audit::note::{Checkpoint, Note, VerifierKey};
 use symbolon_protocol::audit::proof::{ConsistencyFile, InclusionFile, Proven};
 use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::internal::strict::is_vouched_checkpoint;
+use symbolon_protocol::membership::Followed;
 use symbolon_protocol::wire::{decode, encode};
 
 use crate::base::error::Error;
@@ -54,6 +56,8 @@ pub struct Verifier {
     key: VerifierKey,
     /// Checkpoints by size.
     checkpoints: BTreeMap<u64, Checkpoint>,
+    /// The note of each of them, from every file.
+    notes: Vec<Note>,
     /// The consistency proofs that are not checked yet.
     proofs: Vec<ConsistencyFile>,
     /// Leaves that are in the history, by index.
@@ -77,7 +81,8 @@ impl Verifier {
     /// Creates a verifier that trusts this log key.
     #[must_use]
     pub fn new(key: VerifierKey) -> Self {
-        Self { key, checkpoints: BTreeMap::new(), proofs: Vec::new(), leaves: BTreeMap::new(), words: BTreeMap::new() }
+        let (checkpoints, notes, proofs, leaves, words) = Default::default();
+        Self { key, checkpoints, notes, proofs, leaves, words }
     }
 
     /// Verifies the text of a file: an inclusion or consistency proof, a checkpoint, or an export.
@@ -142,6 +147,7 @@ impl Verifier {
         }
         let known = self.checkpoints.entry(checkpoint.size).or_insert_with(|| checkpoint.clone());
         if *known == checkpoint {
+            self.notes.push(note.clone());
             return Ok(checkpoint);
         }
         let size = checkpoint.size;
@@ -156,6 +162,13 @@ impl Verifier {
         }
         self.leaves.insert(proven.index, proven);
         Ok(())
+    }
+
+    /// Whether a majority of a strict cluster's voters vouches for the checkpoint of every file, which then holds even
+    /// if the log key's curve is broken.
+    #[must_use]
+    pub fn is_vouched(&self, followed: &Followed) -> bool {
+        self.notes.iter().all(|note| is_vouched_checkpoint(note, followed))
     }
 
     /// Checks the consistency proofs between the checkpoints of all files.

@@ -1,17 +1,15 @@
 //! Reads a snapshot from one voter, and has a majority confirm that they had the same state at that entry.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures::StreamExt as _;
 use futures::future::join_all;
-use futures::stream::FuturesUnordered;
 use symbolon_protocol::backup::snapshot::Origin;
 use symbolon_protocol::backup::{PAGE_BYTES, SNAPSHOT_BYTES};
-use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, NodeId};
 use symbolon_protocol::identity::{PublicKey, Signature};
-use symbolon_protocol::membership::is_majority;
+use symbolon_protocol::internal::strict::Votes;
 use symbolon_protocol::request::{BackupCommand, Command};
 use symbolon_protocol::state::backups::view::SnapshotPage;
 use symbolon_protocol::wire::Wire;
@@ -49,15 +47,13 @@ pub(super) struct Voters<'a> {
     pub(super) down: &'a BTreeSet<NodeId>,
 }
 
-pub(super) type Signatures = BTreeMap<NodeId, Signature>;
-
 impl Client {
     /// A snapshot with its manifest, and the signatures of a majority of the voters.
     pub(super) async fn attested<A: Attestable>(
         &self,
         kind: &A,
         voters: &Voters<'_>,
-    ) -> Result<(A::Content, A::Manifest, Signatures), Error> {
+    ) -> Result<(A::Content, A::Manifest, Votes), Error> {
         let mut refusals = Vec::new();
         for attempt in 0..TRIES {
             self.list_members().await?;
@@ -67,8 +63,9 @@ impl Client {
                 Err(_) => continue,
             };
             let manifest = kind.manifest(&content, origin, membership);
-            match self.sign_manifest(kind, &manifest, membership).await {
-                Ok(signatures) => return Ok((content, manifest, signatures)),
+            let is_signed = |voter: &PublicKey, signature: &Signature| A::is_signed(&manifest, voter, signature);
+            match self.collect_votes(kind.attest(&manifest), (membership, Duration::ZERO), is_signed).await {
+                Ok(votes) => return Ok((content, manifest, votes)),
                 Err(causes) => refusals = causes,
             }
             tokio::time::sleep(RETRY_DELAY).await;
@@ -116,38 +113,5 @@ impl Client {
             }
         }
         Err(bad("keeps returning further pages of the snapshot").into())
-    }
-
-    /// The signatures of the first majority to answer, or each voter's refusal.
-    async fn sign_manifest<A: Attestable>(
-        &self,
-        kind: &A,
-        manifest: &A::Manifest,
-        membership: u64,
-    ) -> Result<Signatures, Vec<String>> {
-        let voters = self.trust().followed().at(membership).map(|members| members.voters()).unwrap_or_default();
-        let ask = |(node, key)| async move {
-            let signed = async {
-                let request = self.prepare(kind.attest(manifest))?;
-                let signature =
-                    self.query_node(&self.member_name(node)?, "signature", request, Vec::new()).await?.for_check();
-                let invalid = || Error::from(Refusal::new(ErrorCode::BadSignature, "its signature is invalid"));
-                A::is_signed(manifest, &key, &signature).then_some(signature).ok_or_else(invalid)
-            };
-            (node, signed.await)
-        };
-        let mut answers: FuturesUnordered<_> = voters.clone().into_iter().map(ask).collect();
-        let mut signatures = BTreeMap::new();
-        let mut refusals = Vec::new();
-        while let Some((node, answer)) = answers.next().await {
-            match answer {
-                Ok(signature) => drop(signatures.insert(node, signature)),
-                Err::<_, Error>(error) => refusals.push(format!("{}: {}", self.node_name(node), error.message())),
-            }
-            if is_majority(signatures.len(), voters.len()) {
-                return Ok(signatures);
-            }
-        }
-        Err(refusals)
     }
 }

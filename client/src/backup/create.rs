@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use symbolon_protocol::backup::archive::{Archive, Manifest, Part, Receipt, SignedManifest};
 use symbolon_protocol::backup::snapshot::{Origin, Snapshot};
-use symbolon_protocol::backup::{BackupFile, OMITTED, VersionId};
+use symbolon_protocol::backup::{BATCH, BackupFile, OMITTED, VersionId};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, Name};
 use symbolon_protocol::identity::{PublicKey, Signature};
 use symbolon_protocol::internal::backup::{DealingsReceipt, Format, Increment};
+use symbolon_protocol::internal::strict::{SetSummary, StrictCommand, Vouchers};
 use symbolon_protocol::request::{BackupCommand, Command, ServiceCommand};
 use symbolon_protocol::state::backups::view::CertificatePage;
 use symbolon_protocol::wire::Wire;
@@ -90,6 +91,7 @@ impl FileState for Increment {
 /// What a backup file is made of.
 struct Collected<S> {
     signed: SignedManifest,
+    vouchers: Vouchers,
     state: S,
     parts: Vec<Part>,
     failures: Vec<String>,
@@ -148,8 +150,11 @@ impl Client {
             let CreatedBackup { archive, failures } = self.create_backup(options, progress).await?;
             return Ok(CreatedFile { file: archive.into(), failures });
         }
-        let Collected { signed, state, parts, failures } = self.collect_file(format, options, progress).await?;
-        let file = BackupFile::new(self.lineage(), signed, state, parts)?;
+        let Collected { signed, mut vouchers, state, parts, failures } =
+            self.collect_file(format, options, progress).await?;
+        let (lineage, of_links) = self.lineage();
+        vouchers.merge(&of_links);
+        let file = BackupFile::new(lineage, signed, state, parts)?.with_vouchers(vouchers);
         file.verify(&mut checking(progress, file.contents()))?;
         Ok(CreatedFile { file, failures })
     }
@@ -158,10 +163,18 @@ impl Client {
     /// clients, mounts, leases, settings, deletion rules and the rules of secrets.
     ///
     /// # Errors
-    /// As [`Client::create_backup_file`].
+    /// `unsupported` in a strict cluster, and as [`Client::create_backup_file`].
     pub async fn create_backup(&self, options: &BackupOptions, progress: Progress<'_>) -> Result<CreatedBackup, Error> {
-        let Collected { signed, state, parts, failures } = self.collect_file(Format::First, options, progress).await?;
-        let archive = Archive { lineage: self.lineage(), signed, snapshot: state, parts };
+        if self.trust().is_strict() {
+            let error = Error::new(
+                ErrorCode::Unsupported,
+                "the first format of backups has no room for a strict cluster's vouchers",
+            );
+            return Err(error.with_hint("use `create_backup_file`"));
+        }
+        let Collected { signed, state, parts, failures, .. } =
+            self.collect_file(Format::First, options, progress).await?;
+        let archive = Archive { lineage: self.lineage().0, signed, snapshot: state, parts };
         archive.verify(&mut checking(progress, &archive))?;
         Ok(CreatedBackup { archive, failures })
     }
@@ -206,11 +219,25 @@ impl Client {
             let message = format!("too few holders dealt {} key versions{causes}", omitted.len());
             return Err(Error::new(ErrorCode::BelowThreshold, message));
         }
+        // One node has supplied the certificates. The manifest covers the dealings, so the voters are asked only
+        // about those, with any digest for the sets.
+        for batch in parts.chunks(BATCH) {
+            let summary = |part: &Part| SetSummary::new(&part.certificate.core, backup);
+            self.prove_sets(backup, batch.iter().map(summary).collect())
+                .await
+                .map_err(|error| error.with_hint("if a key was reshared meanwhile, create the backup again"))?;
+        }
         let contents = Manifest::contents_of(&parts.iter().map(Part::id).collect());
         let kind =
             FileSnapshot { format, backup, contents, parts: Manifest::parts_of(&parts), omitted, state: PhantomData };
-        let (state, manifest, signatures) = self.attested(&kind, &Voters { backup, at_least: 0, down: &down }).await?;
-        Ok(Collected { signed: SignedManifest { manifest, signatures }, state, parts, failures })
+        let (state, manifest, votes) = self.attested(&kind, &Voters { backup, at_least: 0, down: &down }).await?;
+        Ok(Collected {
+            signed: SignedManifest { manifest, signatures: votes.signatures },
+            vouchers: votes.vouchers,
+            state,
+            parts,
+            failures,
+        })
     }
 
     async fn collect(&self, collection: &mut Collection, progress: Progress<'_>) -> Result<(), Error> {
@@ -247,17 +274,34 @@ impl Client {
     /// Records a custodian's receipt. A backup is good once it has those of all its custodians.
     ///
     /// # Errors
-    /// `bad_signature`, `not_found` for a forgotten backup, and the [general errors](Client#the-error-table) of a
-    /// change.
+    /// `bad_signature`, also in a strict cluster, which needs the receipt's voucher. `not_found` for a forgotten backup,
+    /// and the [general errors](Client#the-error-table) of a change.
     pub async fn confirm_backup(&self, receipt: Receipt) -> Result<(), Error> {
         self.commit_command(BackupCommand::Confirm(receipt)).await.map(drop)
     }
 
+    /// Like [`Client::confirm_backup`], with the vouchers of the receipt's file.
+    #[doc(hidden)]
+    pub async fn confirm_vouched(&self, receipt: Receipt, vouchers: &Vouchers) -> Result<(), Error> {
+        let Some(vouchers) = voucher_of_receipt(&receipt.signature, vouchers) else {
+            return self.confirm_backup(receipt).await;
+        };
+        self.commit_command(StrictCommand::ConfirmFile(receipt, vouchers)).await.map(drop)
+    }
+
     /// Records a batch of a custodian's receipt for a backup folder.
     #[doc(hidden)]
-    pub async fn confirm_dealings(&self, receipt: DealingsReceipt) -> Result<(), Error> {
-        self.commit_command(ServiceCommand::Confirm(receipt)).await.map(drop)
+    pub async fn confirm_dealings(&self, receipt: DealingsReceipt, vouchers: &Vouchers) -> Result<(), Error> {
+        let command: Command = match voucher_of_receipt(&receipt.signature, vouchers) {
+            Some(vouchers) => StrictCommand::ConfirmDealings(receipt, vouchers).into(),
+            None => ServiceCommand::Confirm(receipt).into(),
+        };
+        self.commit_command(command).await.map(drop)
     }
+}
+
+fn voucher_of_receipt(signature: &Signature, vouchers: &Vouchers) -> Option<Vouchers> {
+    Some(vouchers.listing([signature])).filter(|listing| !listing.is_empty())
 }
 
 /// Counts the parts of a file as they are checked.

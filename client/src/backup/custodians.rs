@@ -5,6 +5,7 @@ use std::time::Duration;
 use symbolon_protocol::backup::custodian::{Custodian, Custody};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::Threshold;
+use symbolon_protocol::internal::strict::Opening;
 use symbolon_protocol::request::BackupCommand;
 use symbolon_protocol::state::custody::CustodyRecord;
 
@@ -26,6 +27,18 @@ impl Client {
         custodians: &[Custodian],
         delay: Duration,
     ) -> Result<(), Error> {
+        self.set_committing_custodians(threshold, custodians, &[], delay).await
+    }
+
+    /// Like [`Client::set_custodians`], and declares the openings of those whose keys commit to an ML-DSA key.
+    #[doc(hidden)]
+    pub async fn set_committing_custodians(
+        &self,
+        threshold: usize,
+        custodians: &[Custodian],
+        openings: &[Opening],
+        delay: Duration,
+    ) -> Result<(), Error> {
         let count = custodians.len();
         let Some(threshold) = Threshold::new(threshold, count) else {
             let message = format!("the threshold must be at least 2, and at most the number of custodians ({count})");
@@ -37,6 +50,9 @@ impl Client {
         custody.check()?;
         for custodian in custodians {
             self.commit_command(BackupCommand::Register(custodian.clone())).await?;
+        }
+        for opening in openings {
+            self.declare(opening).await?;
         }
         self.commit_command(BackupCommand::SetCustodians(custody)).await.map(drop)
     }

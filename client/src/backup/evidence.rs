@@ -3,9 +3,10 @@
 use symbolon_protocol::audit::note::VerifierKey;
 use symbolon_protocol::audit::proof::Shown;
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::id::ClusterId;
+use symbolon_protocol::id::{ClusterId, Digest};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::internal::backup::SavedState;
+use symbolon_protocol::internal::strict::{Assurance, Pin, Strictness};
 use symbolon_protocol::state::revocations::Revocation;
 
 use crate::audit::offline::{Verifier, is_export};
@@ -22,6 +23,11 @@ pub struct Evidence {
     pub history: Option<String>,
     /// The old cluster's log key, for one that was created or rotated after the snapshot.
     pub log_key: Option<VerifierKey>,
+    /// For a strict cluster: the pin of an old cluster that had switched to strictness.
+    #[doc(hidden)]
+    pub pin: Option<Pin>,
+    /// For a strict cluster: the digests of the states that it restores although nobody vouches for them.
+    pub state_digests: Vec<Digest>,
 }
 
 /// What evidence has done to a state.
@@ -37,7 +43,27 @@ impl Evidence {
         self.revocations.is_none() && self.history.is_none()
     }
 
-    pub(super) fn apply(&self, state: &mut SavedState) -> Result<Applied, Error> {
+    /// Checks that a strict cluster may believe the state in a handover, which whoever breaks the curve could forge.
+    pub(super) fn check_basis(&self, label: &str, state: &SavedState) -> Result<(), Error> {
+        let failed = |why: &str| Error::new(ErrorCode::VerificationFailed, format!("{label}: {why}"));
+        match state.basis.assurance() {
+            Assurance::Curve if state.basis.digest.is_some_and(|digest| self.state_digests.contains(&digest)) => Ok(()),
+            // The digest is not shown: it must be learned from somebody trusted, not copied from an error.
+            Assurance::Curve => Err(failed(
+                "this cluster is strict, and the handover has neither vouchers nor a given state digest",
+            )
+            .with_hint(
+                "give --state-digest, as `symbolon backup verify` prints it for a copy of the backup that you trust",
+            )),
+            vouched => vouched.check_pin(self.pin).map_err(|refusal| {
+                failed(&refusal.message)
+                    .with_hint("--backup-pin takes the pin that the old cluster's administrators recorded")
+            }),
+        }
+    }
+
+    pub(super) fn apply(&self, state: &mut SavedState, strictness: Strictness) -> Result<Applied, Error> {
+        let strict_chain = state.basis.strict_chain.clone();
         let origin = state.origin;
         let mut known_until_ms = origin.time_ms;
         let log_keys = state.snapshot.log_keys.clone();
@@ -52,6 +78,13 @@ impl Evidence {
                 let mut verifier = Verifier::new(key.clone());
                 verifier.take(text).map(|()| verifier)
             })?;
+            // An export can add policies and secrets. A revocation list only withdraws.
+            if strictness.is_strict() && !strict_chain.is_some_and(|followed| verifier.is_vouched(&followed)) {
+                let message = "this cluster is strict, and no majority of the backup's voters vouches for the history";
+                return Err(Error::new(ErrorCode::VerificationFailed, message).with_hint(
+                    "leave --history out, and repeat by hand what the old cluster withdrew after the backup",
+                ));
+            }
             let records = verifier.leaves.values().filter_map(|proven| match &proven.shown {
                 Shown::Record(record) => Some(record),
                 Shown::Hash(_) => None,

@@ -18,7 +18,8 @@ use symbolon_protocol::backup::VersionId;
 use symbolon_protocol::backup::file::{File as Format, LARGE_BYTES};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{ClusterId, KeyVersion, Name, NodeId};
-use symbolon_protocol::internal::backup::{Chain, Dealings, StateFile, WrittenDealings};
+use symbolon_protocol::internal::backup::{Chain, DealingsFile, StateFile, WrittenDealings};
+use symbolon_protocol::internal::strict::Vouchers;
 use symbolon_protocol::membership::Followed;
 
 use crate::base::error::Error;
@@ -50,18 +51,19 @@ pub struct StatePath {
 }
 
 impl StatePath {
-    /// Reads the file, and verifies that the voters of this cluster signed it for the entry in its name.
+    /// Reads the file, and verifies that the voters of this cluster signed it for the entry in its name. `links` has
+    /// the vouchers of the links that earlier files have proved.
     ///
     /// # Errors
     /// `local_file` if it cannot be read, and otherwise `verification_failed`.
-    pub fn read_verified(&self, cluster: ClusterId) -> Result<StateFile, Error> {
+    pub fn read_verified(&self, cluster: ClusterId, links: &Vouchers) -> Result<(StateFile, Followed), Error> {
         let file: StateFile = read(&self.path)?;
-        file.verify().map_err(|refusal| in_file(&self.path, refusal))?;
+        let followed = file.verify(links).map_err(|refusal| in_file(&self.path, refusal))?;
         if (file.manifest.origin.cluster, file.manifest.origin.index) != (cluster, self.index) {
             let message = format!("{} belongs to another cluster or log entry", self.path.display());
             return Err(Error::new(ErrorCode::VerificationFailed, message));
         }
-        Ok(file)
+        Ok((file, followed))
     }
 }
 
@@ -273,8 +275,8 @@ impl Folder {
         self.root.join(DEALINGS).join(format!("{key}-{version}-{digest}"))
     }
 
-    pub(super) fn write_dealings(&self, dealings: &Dealings) -> Result<(), Error> {
-        write(&self.dealings_path(&dealings.report()), &dealings.to_file())
+    pub(super) fn write_dealings(&self, file: &DealingsFile) -> Result<(), Error> {
+        write(&self.dealings_path(&file.value.report()), &file.to_file())
     }
 }
 

@@ -8,6 +8,7 @@ use std::path::Path;
 use symbolon_protocol::backup::VersionId;
 use symbolon_protocol::backup::handover::{Content, Handover};
 use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::internal::backup::{
     Dealt, HANDOVER_HEADER, INDEX_BYTES, Places, SavedState, THIRD_HANDOVER_HEADER, verify_index,
 };
@@ -59,7 +60,7 @@ impl HandoverFile {
                 .map(|(name, state, places)| (name, state, Dealings::OnDisk(file, places))),
         };
         let (name, state, dealings) = verified.map_err(|refusal| labelled(label, &refusal))?;
-        Ok((Verified { label: format!("{name} ({label})"), dealings }, state))
+        Ok((Verified { label: format!("{name} ({label})"), signer: state.basis.dealer, dealings }, state))
     }
 }
 
@@ -93,6 +94,8 @@ enum Dealings {
 pub(super) struct Verified {
     /// Names the handover's dealer and file in messages.
     pub(super) label: String,
+    /// The identity of its dealer, if it is an indexed handover.
+    pub(super) signer: Option<PublicKey>,
     dealings: Dealings,
 }
 

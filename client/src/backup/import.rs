@@ -14,6 +14,7 @@ use symbolon_protocol::date::rfc3339;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, Name, NodeId};
 use symbolon_protocol::internal::backup::{Provenance, SavedState, choose_state};
+use symbolon_protocol::internal::strict::Strictness;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::request::{LostSchedule, MessageDigest, RestoreCommand, RestoreStep, SecretId};
 use symbolon_protocol::state::restore::view::RestoreView;
@@ -33,6 +34,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const FIRST_FORMAT: &str = "a backup file of the first format holds no schedules, deletion locks, minimum waiting times or \
                             settings: set them again, and also tenants, login roles, the subjects of clients, mounts, and \
                             the rules and labels of secrets. Earlier versions of signing keys no longer sign";
+
+const ON_CURVE: &str = "a handover has no vouchers: rotate the `encrypt` and `derive` keys, set the custodians again, \
+                        and give ordinary clients identities from `symbolon identity new --strict`";
 
 /// A key version that too few dealers have dealt.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -145,8 +149,15 @@ impl Import<'_> {
         let mut choices = Vec::new();
         for &(key, version) in versions {
             let mut dealt = Vec::new();
+            // Whoever breaks the curve could deal all shares of an invented sharing, with a PRF key of its choice. So
+            // each signer is one dealer of a sharing, however many files it has signed.
+            let mut numbers = BTreeMap::new();
             for (position, handover) in self.handovers.iter().enumerate() {
-                dealt.extend(handover.dealings(&(key.record.id, version))?.into_iter().map(|one| (position, one)));
+                let mut own = handover.dealings(&(key.record.id, version))?;
+                if let Some(signer) = handover.signer {
+                    own.retain(|one| *numbers.entry((signer, one.base.digest())).or_insert(one.dealer) == one.dealer);
+                }
+                dealt.extend(own.into_iter().map(|one| (position, one)));
             }
             let mut dealers =
                 Dealers::of(dealt.iter().map(|(position, one)| (*position, one.dealer, &one.base, &one.dealing)));
@@ -195,8 +206,9 @@ impl Client {
     ) -> Result<Imported, Error> {
         let mut view = self.restore_status().await?;
         let is_upgraded = self.supports_deletion().await?;
-        let (handovers, mut state, mut warnings) = open(files, &view)?;
-        let Applied { updates, known_until_ms } = evidence.apply(&mut state)?;
+        let strictness = self.trust().strictness();
+        let (handovers, mut state, mut warnings) = open(files, &view, evidence, strictness)?;
+        let Applied { updates, known_until_ms } = evidence.apply(&mut state, strictness)?;
         let state_version = self.state_version().await?;
         if state_version < STATE_VERSION_5 && !state.supplement.fit_to_version_4() {
             let message = "the backup needs state version 5: it has suspended clients, external groups, administration by policy or large labels";
@@ -459,6 +471,8 @@ fn fit_additions(state: &mut SavedState, steps: Option<RestoreSteps>, known_unti
 fn open(
     files: Vec<(String, HandoverFile)>,
     view: &RestoreView,
+    evidence: &Evidence,
+    strictness: Strictness,
 ) -> Result<(Vec<Verified>, SavedState, Vec<String>), Error> {
     let mut handovers = Vec::new();
     let mut states = Vec::new();
@@ -469,19 +483,43 @@ fn open(
     };
     for (label, file) in files {
         let (handover, state) = file.verify(&label, &view.record)?;
+        if strictness.is_strict() {
+            evidence.check_basis(&handover.label, &state)?;
+        }
         backups.push(backup_of(&state));
         states.push((handover.label.clone(), state));
         handovers.push(handover);
     }
     check_one_entry(&states)?;
+    if strictness.is_strict() {
+        check_one_kind(&states)?;
+        // Of equal states the last is chosen.
+        states.sort_by_key(|(_, state)| state.basis.assurance().is_vouched());
+    }
+    let is_on_curve = strictness.is_strict() && states.iter().any(|(_, state)| !state.basis.assurance().is_vouched());
     let none = || Error::new(ErrorCode::InvalidArgument, "no handover was given");
-    let (_, state, mut notes) =
+    let (_, mut state, mut notes) =
         choose_state(states, &handovers.iter().flat_map(Verified::versions).collect()).ok_or_else(none)?;
+    if is_on_curve {
+        state.drop_custodians();
+        notes.push(ON_CURVE.to_owned());
+    }
     let older = handovers.iter().zip(backups).filter(|(_, backup)| backup.is_some() && *backup != backup_of(&state));
     notes.extend(
         older.map(|(handover, _)| format!("{} dealt from an older backup than the other dealers", handover.label)),
     );
     Ok((handovers, state, notes))
+}
+
+/// One node's word is enough for the state of a directory, so that must not outbid what a majority has vouched for.
+fn check_one_kind(states: &[(String, SavedState)]) -> Result<(), Error> {
+    let is_directory = |state: &SavedState| matches!(state.provenance, Provenance::Directory { .. });
+    let directory = states.iter().find(|(_, state)| is_directory(state));
+    let backup = states.iter().find(|(_, state)| !is_directory(state));
+    let Some(((directory, _), (backup, _))) = directory.zip(backup) else { return Ok(()) };
+    let message = format!("this cluster is strict, and does not combine {directory} with {backup}");
+    Err(Error::new(ErrorCode::InvalidArgument, message)
+        .with_hint("nothing was restored; give only the handovers of custodians, or only those of nodes"))
 }
 
 /// The newest state wins, which must not override a custodian who chose an earlier one.

@@ -32,6 +32,7 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{KeyId, Name};
 use symbolon_protocol::internal::backup::Format;
 pub use symbolon_protocol::internal::backup::{Backlog, BackupStatus, Exposure};
+use symbolon_protocol::internal::strict::{Vouchers, chain_vouchers};
 pub use symbolon_protocol::request::{LostSchedule, RestoreStep, RevertedFor};
 pub use symbolon_protocol::state::backups::view::{Coverage, Overview};
 pub use symbolon_protocol::state::restore::RestoreSteps;
@@ -60,10 +61,11 @@ fn batches<T>(versions: &[T], key_of: impl Fn(&T) -> KeyId) -> Vec<&[T]> {
 }
 
 impl Client {
-    /// The cluster's genesis, and the changes of membership that this client has verified.
-    fn lineage(&self) -> Lineage {
-        let links = self.trust().followed().links().iter().map(|link| (**link).clone()).collect();
-        Lineage { genesis: self.trust().genesis().clone(), links }
+    /// The cluster's genesis, and the changes of membership that this client has verified, with their vouchers.
+    fn lineage(&self) -> (Lineage, Vouchers) {
+        let followed = self.trust().followed();
+        let links = followed.links().iter().map(|link| (**link).clone()).collect();
+        (Lineage { genesis: self.trust().genesis().clone(), links }, chain_vouchers(&followed))
     }
 
     /// The format that holds all of this cluster.
@@ -71,7 +73,7 @@ impl Client {
         Ok(Format::of_state_version(self.state_version().await?))
     }
 
-    fn member_name(&self, node: symbolon_protocol::id::NodeId) -> Result<Name, Error> {
+    pub(crate) fn member_name(&self, node: symbolon_protocol::id::NodeId) -> Result<Name, Error> {
         let name = self.trust().membership().members.get(&node).map(|member| member.name.clone());
         name.ok_or_else(|| Error::new(ErrorCode::NotFound, format!("{} is no longer a member", self.node_name(node))))
     }

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use futures::future::try_join_all;
 use symbolon_protocol::backup::BATCH;
-use symbolon_protocol::backup::handover::{Invitation, Terms};
+use symbolon_protocol::backup::handover::{Invitation, OneTimeKey, Terms};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{KeyId, Name, NodeId};
+use symbolon_protocol::internal::strict::{Strictness, Vouched, Vouchers};
 use symbolon_protocol::request::{RestoreCommand, RestoreStep, RevertedFor};
 use symbolon_protocol::state::restore::view::RestoreView;
 use symbolon_protocol::state::restore::{RestoreSteps, Stage};
@@ -76,9 +77,10 @@ impl Client {
     /// Opens a restore, unless one with these terms is open, and returns the invitation for its dealers.
     ///
     /// # Errors
-    /// `wrong_state` if the cluster has keys or policies, `unreachable` unless the whole roster answers.
+    /// `wrong_state` if the cluster has keys or policies, `unreachable` unless the whole roster answers. `unsupported` in
+    /// a strict cluster, whose invitation has vouchers: use `symbolon restore begin`.
     pub async fn begin_restore(&self, terms: Terms) -> Result<Invitation, Error> {
-        self.open_restore(terms, false).await
+        self.open_unvouched_restore(terms, false).await
     }
 
     /// Like [`Client::begin_restore`], for a restore that refuses access wherever the backup may lack a restriction. It
@@ -87,31 +89,52 @@ impl Client {
     /// # Errors
     /// As [`Client::begin_restore`].
     pub async fn begin_strict_restore(&self, terms: Terms) -> Result<Invitation, Error> {
-        self.open_restore(terms, true).await
+        self.open_unvouched_restore(terms, true).await
     }
 
-    async fn open_restore(&self, terms: Terms, is_strict: bool) -> Result<Invitation, Error> {
+    async fn open_unvouched_restore(&self, terms: Terms, fails_closed: bool) -> Result<Invitation, Error> {
+        if self.trust().is_strict() {
+            let error = Error::new(
+                ErrorCode::Unsupported,
+                "this type of invitation has no room for a strict cluster's vouchers",
+            );
+            return Err(error.with_hint("use `symbolon restore begin`"));
+        }
+        Ok(self.open_restore(terms, fails_closed).await?.value)
+    }
+
+    /// Opens a restore, also in a strict cluster. It `fails_closed` as [`Client::begin_strict_restore`] does.
+    #[doc(hidden)]
+    pub async fn open_restore(&self, terms: Terms, fails_closed: bool) -> Result<Vouched<Invitation>, Error> {
         let genesis = self.trust().genesis().clone();
         if let Some(later) = terms.roster.iter().find(|node| !genesis.members.contains_key(node)) {
             let message = format!("{} is not in the genesis file, so dealers cannot verify it", self.node_name(*later));
             return Err(Error::new(ErrorCode::InvalidArgument, message));
         }
         let open = self.show_restore().await?.map(|view| view.record);
+        if self.trust().is_strict() && !Strictness::of(&genesis).is_strict() {
+            let error =
+                Error::new(ErrorCode::WrongState, "dealers cannot verify the nodes of a cluster that has switched");
+            return Err(error.with_hint("restore into a new cluster from `symbolond genesis --strict`"));
+        }
         let was_strict = self.restore_steps().await?.is_some_and(|steps| steps.is_strict);
         let open = open.filter(|open| open.stage == Stage::Importing && open.terms == terms);
         // Asking again for the invitation of a strict restore leaves it strict.
-        let restore = match open.filter(|_| was_strict || !is_strict) {
+        let restore = match open.filter(|_| was_strict || !fails_closed) {
             Some(open) => open.id,
-            None if is_strict => self.commit_command(RestoreCommand::BeginStrict(terms.clone())).await?,
+            None if fails_closed => self.commit_command(RestoreCommand::BeginStrict(terms.clone())).await?,
             None => self.commit_command(RestoreCommand::Begin(terms.clone())).await?,
         };
         let keys = terms.roster.iter().map(|node| async move {
-            let key = self.ask_holder(*node, RestoreCommand::OneTimeKey { restore }, Vec::new()).await?;
-            Ok::<_, Error>((*node, key))
+            let key: Vouched<OneTimeKey> =
+                self.ask_holder(*node, RestoreCommand::OneTimeKey { restore }, Vec::new()).await?;
+            Ok::<_, Error>((*node, key.into_parts()))
         });
-        let keys = try_join_all(keys).await?.into_iter().collect();
-        let invitation = Invitation { genesis, restore, terms, keys };
-        invitation.accept(&self.trust().cluster(), &invitation.terms.source)?;
+        let answers = try_join_all(keys).await?;
+        let vouchers: Vouchers = answers.iter().flat_map(|(_, (_, vouchers))| vouchers.iter().take(1)).collect();
+        let keys = answers.into_iter().map(|(node, (key, _))| (node, key)).collect();
+        let invitation = Vouched::new(Invitation { genesis, restore, terms, keys }, vouchers);
+        invitation.accept(&self.trust().cluster(), &invitation.value.terms.source)?;
         Ok(invitation)
     }
 

@@ -9,6 +9,7 @@ use symbolon_protocol::id::{NodeId, RequestId};
 use symbolon_protocol::internal::approval::{ApprovalCommand, Replacement};
 use symbolon_protocol::membership::{JoinTicket, Membership, SEAT_ONLY};
 use symbolon_protocol::outcome::Outcome;
+use symbolon_protocol::request::Command;
 use symbolon_protocol::request::{Action, Role, SettingsCommand};
 use symbolon_protocol::state::records::ClientRecord;
 
@@ -144,7 +145,7 @@ impl Client {
         Ok(())
     }
 
-    async fn change_membership(&self, action: Action) -> Result<MembershipChange, Error> {
+    pub(super) async fn change_membership(&self, action: impl Into<Command>) -> Result<MembershipChange, Error> {
         let prepared = self.prepare(action)?;
         let request_id = prepared.id;
         let committed = self.commit(prepared, None, None).await?;

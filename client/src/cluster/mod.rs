@@ -12,5 +12,6 @@ pub(crate) mod diagnosis;
 pub(crate) mod blame;
 pub(crate) mod members;
 pub mod settings;
+mod strictness;
 pub(crate) mod time;
 pub(crate) mod upgrade;

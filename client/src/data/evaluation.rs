@@ -316,7 +316,7 @@ impl Exchange<'_> {
         let trust = self.client.trust();
         for one in partials {
             let holder = trust.member_key(one.node()).ok_or_else(|| newer(trust.membership().version + 1))?;
-            let lacks_voucher = trust.is_strict() && !one.is_vouched_by(holder, &trust.cluster(), vouchers);
+            let lacks_voucher = trust.scope().is_some_and(|scope| !one.is_vouched_by(holder, scope, vouchers));
             if lacks_voucher || !one.is_agreed_by(&holder, &trust.cluster()) {
                 return Ok(Some(one.node()));
             }

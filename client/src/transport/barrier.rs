@@ -102,6 +102,10 @@ impl SignedChange {
         (self.withdraws && is_executed) || outcome.needs_barrier(&self.action)
     }
 
+    pub(crate) const fn vouchers(&self) -> &Vouchers {
+        &self.vouchers
+    }
+
     /// Verifies the report that came with an outcome. `key` is the key in the reply, with its certificates verified.
     pub(crate) fn check(
         &self,
@@ -120,7 +124,7 @@ impl SignedChange {
             return Err(bad("answers with a report for an entry that was there before the request"));
         }
         let rotates = needs_barrier && rotates(&self.action);
-        let own_claim = |place| claim_of_request(&self.request, &self.vouchers, outcome, index, place);
+        let own_claim = |place| claim_of_request(&self.request, &self.vouchers, outcome, index, &report, place);
         let claim = if rotates { Claim::Leaf(activation(outcome, key)?) } else { own_claim(report.place.as_ref()) };
         let followed = trust.followed();
         let checked = check_report(trust, &followed, (&report, vouchers), claim)?;
@@ -171,9 +175,7 @@ fn check_report(
 ) -> Result<Checked, Refusal> {
     check_membership_is_known(followed, report)?;
     let checked = report.check(&Expected { cluster: trust.cluster(), followed, claim }).map_err(bad_report)?;
-    if trust.is_strict() {
-        check_report_vouchers(report, followed, vouchers).map_err(bad_report)?;
-    }
+    check_report_vouchers(report, followed, vouchers).map_err(bad_report)?;
     Ok(checked)
 }
 

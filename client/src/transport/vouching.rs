@@ -54,7 +54,7 @@ fn not_committing(identity: PublicKey) -> Error {
 
 impl Client {
     /// The keys of this client's identity and of its second factor, as far as they can vouch.
-    fn committing_keys(&self) -> impl Iterator<Item = &Arc<CommittingKey>> {
+    pub(crate) fn committing_keys(&self) -> impl Iterator<Item = &Arc<CommittingKey>> {
         let (identity, factor) = self.credentials();
         let factor: Option<&Identity> = match factor {
             Some(SecondFactor::File(identity)) => Some(identity),
@@ -70,13 +70,17 @@ impl Client {
                 self.committing_keys().find(|key| key.public() == signer).ok_or_else(|| not_committing(signer))?;
             Ok(key.claim(&signature).ok_or(Refusal::from(VoucherError::ForeignSignature))?)
         };
-        signatures_of_request(request).filter(|_| self.trust().is_strict()).map(claim).collect()
+        // An identity that can vouch always does, since the cluster may have switched without this client knowing.
+        let is_due = |signed: &Signed| {
+            self.trust().is_strict() || self.committing_keys().any(|key| key.public() == signed.signer)
+        };
+        signatures_of_request(request).filter(is_due).map(claim).collect()
     }
 
     /// One voucher for each of this client's identities that has made some of these signatures.
     pub(crate) fn vouch(&self, signatures: &[OwnSignature]) -> Result<Vouchers, Refusal> {
         let mut vouchers = Vouchers::default();
-        for key in self.committing_keys().filter(|_| self.trust().is_strict()) {
+        for key in self.committing_keys() {
             let own = Vec::from_iter(signatures.iter().copied().filter(|own| own.signer() == key.public()));
             if !own.is_empty() {
                 vouchers.add(&Voucher::new(key, &self.trust().cluster(), &own)?);

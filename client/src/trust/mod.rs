@@ -17,11 +17,12 @@ mod activations;
 mod key;
 pub(crate) mod key_cache;
 mod replies;
+mod strictness;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use symbolon_files::input::read_lines;
 use symbolon_files::output::Output;
@@ -33,7 +34,7 @@ use symbolon_protocol::id::{ClusterId, Digest, KeyId, KeyVersion, Name, NodeId};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::internal::backup::staged_refusal;
 use symbolon_protocol::internal::strict::{
-    Strictness, Vouchers, follow_ticket_file, take_links, ticket_bytes, ticket_file,
+    Pin, SharedScope, VOUCHED_TICKET_BYTES, Vouchers, follow_ticket_file, take_links, ticket_file,
 };
 use symbolon_protocol::kind::KeyOrigin;
 use symbolon_protocol::lifecycle::KeyState;
@@ -95,6 +96,10 @@ pub struct Trust {
     genesis: Genesis,
     /// The verified chain of memberships.
     followed: Arc<Mutex<Followed>>,
+    /// Whose vouchers count, once that chain shows the cluster to be strict.
+    scope: SharedScope,
+    /// The pin of the cluster's switch, if this client was told one.
+    pin: OnceLock<Pin>,
     /// The highest membership version that this machine has seen.
     membership: AtomicU64,
     /// The directory in which this state outlives the process.
@@ -127,24 +132,27 @@ impl Trust {
         let cluster = genesis.cluster_id();
         let memory = state.map(|directory| directory.join(cluster.to_string()));
         let read = |file: &str| {
-            memory.as_ref().and_then(|directory| read_lines(&directory.join(file), ticket_bytes(&genesis)).ok())
+            memory.as_ref().and_then(|directory| read_lines(&directory.join(file), VOUCHED_TICKET_BYTES).ok())
         };
         // The links are verified again, so a damaged file can lose memberships but cannot introduce a false one.
         let kept = read(LINKS_FILE).and_then(|text| follow_ticket_file(&text, &genesis).ok());
         let followed = kept.unwrap_or_else(|| Followed::genesis(&genesis));
         let seen =
             read(VERSION_FILE).and_then(|text| text.trim().parse::<u64>().ok()).unwrap_or(0).max(followed.version());
+        let scope = Arc::new(followed.voucher_scope().cloned().map(OnceLock::from).unwrap_or_default());
         let followed = Arc::new(Mutex::new(followed));
         let membership = AtomicU64::new(seen);
         let proven = Mutex::default();
         let public_keys = Mutex::default();
-        let demands_proofs = AtomicBool::new(Strictness::of(&genesis).is_strict() || read(PROOFS_FILE).is_some());
+        let demands_proofs = AtomicBool::new(read(PROOFS_FILE).is_some());
         let activations = Activations::default();
         let newest_proved = Mutex::default();
         Self {
             cluster,
             genesis,
             followed,
+            scope,
+            pin: OnceLock::new(),
             membership,
             memory,
             proven,
@@ -164,9 +172,6 @@ impl Trust {
     #[must_use]
     pub fn genesis(&self) -> &Genesis {
         &self.genesis
-    }
-    pub(crate) fn is_strict(&self) -> bool {
-        Strictness::of(&self.genesis).is_strict()
     }
     /// The newest verified membership.
     #[must_use]
@@ -195,12 +200,12 @@ impl Trust {
 
     /// The highest membership version that this machine has seen, if the verified chain has not reached it.
     pub(crate) fn behind(&self) -> Option<u64> {
-        let seen = self.membership.load(Ordering::Relaxed);
+        let seen = self.membership.load(Ordering::Relaxed).max(self.pin.get().map_or(0, Pin::version));
         (seen > lock(&self.followed).version()).then_some(seen)
     }
 
     pub(crate) fn demands_proofs(&self) -> bool {
-        self.demands_proofs.load(Ordering::Relaxed)
+        self.is_strict() || self.demands_proofs.load(Ordering::Relaxed)
     }
 
     /// Records permanently that a majority has confirmed state version [`PROVES_CHANGES`], so that no node can later
@@ -233,16 +238,20 @@ impl Trust {
 
     /// Like [`Trust::follow`], with the vouchers that the links of a strict cluster need.
     pub(crate) fn follow_vouched(&self, links: Vec<SignedLink>, vouchers: &Vouchers) -> Result<usize, Refusal> {
-        let (before, result, after) = {
-            let mut followed = lock(&self.followed);
-            let before = followed.version();
-            let result = take_links(&mut followed, links, vouchers);
-            (before, result, followed.clone())
-        };
-        if after.version() > before {
-            self.keep(&after);
+        let mut followed = lock(&self.followed);
+        let before = followed.version();
+        let result = take_links(&mut followed, links, vouchers)
+            .map_err(|error| bad(format!("shows a membership change that does not verify: {error}")));
+        if self.lacks_pinned_switch(&followed) {
+            return self.await_switch(&mut followed, result);
         }
-        result.map_err(|error| bad(format!("shows a membership change that does not verify: {error}")))
+        if let Some(scope) = followed.voucher_scope() {
+            self.scope.get_or_init(|| scope.clone());
+        }
+        let after = (followed.version() > before).then(|| followed.clone());
+        drop(followed);
+        after.inspect(|after| self.keep(after));
+        result
     }
 
     /// Saves the chain and its version. Failures are ignored: a machine that cannot save them is no less safe than one

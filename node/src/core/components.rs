@@ -144,11 +144,10 @@ impl<P: Platform> Components<P> {
             scheduler.on_redistributing();
         }
         match outcome {
-            Outcome::Noted
-            | Outcome::Started
-            | Outcome::Upgraded { .. }
-            | Outcome::Granted { .. }
-            | Outcome::Refused(_) => return Ok(()),
+            Outcome::Noted => return self.consensus.reconfiguration.follow_switch(),
+            Outcome::Started | Outcome::Upgraded { .. } | Outcome::Granted { .. } | Outcome::Refused(_) => {
+                return Ok(());
+            }
             Outcome::Advanced { operation } => {
                 attempts.note_advanced(operation);
                 return Ok(());

@@ -7,7 +7,7 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::{BootId, ClusterId, KeyId, KeyVersion, NodeId};
 use symbolon_protocol::identity::Identity;
-use symbolon_protocol::internal::strict::{Vouchers, link_vouchers};
+use symbolon_protocol::internal::strict::{Vouchers, vouchers_of_links};
 use symbolon_protocol::membership::Link;
 use symbolon_protocol::release::Revisions;
 use symbolon_protocol::request::{AsCommand, Command, VerifiedRequest};
@@ -140,12 +140,7 @@ impl<P: Platform> NodeContext<P> {
 
     /// In a strict cluster, the stored vouchers for the signatures that these links carry.
     pub(crate) fn link_vouchers(&self, links: &[Link]) -> Result<Vouchers, StoreFault> {
-        let mut all = Vouchers::default();
-        for link in links.iter().filter(|_| self.vouchers.is_strict()) {
-            let signatures = link.request.signatures.iter().map(|by| &by.signature).chain(link.heads.values());
-            all.merge(&link_vouchers(&self.tables, link.place.head.membership)?.listing(signatures));
-        }
-        Ok(all)
+        if self.vouchers.is_strict() { vouchers_of_links(&self.tables, links) } else { Ok(Vouchers::default()) }
     }
 
     pub(crate) fn key_record(&self, id: &KeyId) -> Result<Option<KeyRecord>, StoreFault> {

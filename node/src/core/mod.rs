@@ -249,6 +249,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Core<C, T, S, E> {
     /// In a strict cluster, refuses a client's signatures unless all have vouchers. Every client's request must pass
     /// this before any other method gets it, and the result must be kept until the request is answered.
     pub fn accept_vouchers(&self, signatures: &[SignedBy], offered: &Vouchers) -> Result<Vouchers, Refusal> {
+        self.0.cx.vouchers.check_tables_have_switch()?;
         self.0.cx.vouchers.accept(signatures, offered)
     }
 

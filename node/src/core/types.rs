@@ -19,6 +19,7 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::genesis::Member;
 use symbolon_protocol::id::Digest;
 use symbolon_protocol::id::NodeId;
+use symbolon_protocol::internal::strict::VoucherScope;
 use symbolon_protocol::limits;
 use symbolon_protocol::state::view::Check;
 use zeroize::Zeroizing;
@@ -134,6 +135,9 @@ pub trait Transport: Clone + Send + Sync + 'static {
 
     /// Restricts calls, in both directions, to these peers. The default suits a transport that knows every node.
     fn follow(&self, _peers: &BTreeMap<NodeId, Member>) {}
+
+    /// Ends every connection that is not vouched for, and makes no more. The default suits a transport without TLS.
+    fn become_strict(&self, _scope: &VoucherScope) {}
 }
 
 /// A holder stops releasing shares below this much free disk space. The reserve is for the Raft log, so that

@@ -12,8 +12,13 @@ use symbolon_protocol::backup::snapshot::{Lineage, Origin, Snapshot, is_kept};
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::id::{ClusterId, KeyId};
 use symbolon_protocol::internal::CollectMap as _;
-use symbolon_protocol::internal::backup::{Dealer, Dealt, HandoverWriter, Increment, Secrets, handover_header};
-use symbolon_protocol::internal::strict::Strictness;
+use symbolon_protocol::internal::backup::{
+    Dealer, Dealt, HandoverWriter, Increment, Secrets, handover_header, state_digest,
+};
+use symbolon_protocol::internal::strict::{
+    Assurance, Strictness, Vouched, take_links, vouchers_of_links, vouching_identity,
+};
+use symbolon_protocol::membership::Followed;
 use symbolon_protocol::schema::private;
 use symbolon_protocol::state::records;
 use symbolon_protocol::table::{Overlay, StoreFault, Tables};
@@ -35,14 +40,9 @@ pub fn deal(config: &Path, invitation: &Path, fingerprint: &ClusterId, out: &Pat
     // Shares are about to be in memory. Unlike a node, this has no log for what could not be hardened.
     drop(crate::harden::harden_process());
     let loaded = load(config, None)?;
-    if Strictness::of(&loaded.genesis).is_strict() {
-        return Err(
-            "a strict cluster's shares cannot be restored: whoever breaks the curve could swap the new nodes' keys"
-                .to_owned(),
-        );
-    }
     let text = read_lines(invitation, SMALL_BYTES).map_err(|e| format!("cannot read {}: {e}", invitation.display()))?;
-    let invitation = Invitation::from_file(text.as_bytes()).map_err(|e| format!("{} {e}", invitation.display()))?;
+    let invitation =
+        Vouched::<Invitation>::from_file(text.as_bytes()).map_err(|e| format!("{} {e}", invitation.display()))?;
     let accepted = invitation.accept(fingerprint, &loaded.genesis.cluster_id()).map_err(|refusal| refusal.message)?;
 
     let directory = rocks::directory(&loaded.config.data);
@@ -70,6 +70,11 @@ pub fn deal(config: &Path, invitation: &Path, fingerprint: &ClusterId, out: &Pat
         false => None,
     };
     let lineage = Lineage::of(&tables, &loaded.genesis).map_err(damaged)?;
+    let vouchers = vouchers_of_links(&tables, &lineage.links).map_err(damaged)?;
+    let mut followed = Followed::genesis(&loaded.genesis);
+    take_links(&mut followed, lineage.links.clone(), &vouchers).map_err(|e| format!("{}: {e}", directory.display()))?;
+    let assurance = Assurance::of(&followed);
+    accepted.check_source(assurance).map_err(|refusal| refusal.message)?;
     let origin = Origin::of(&tables).map_err(damaged)?;
     let snapshot = Snapshot::whole(&tables).map_err(damaged)?;
 
@@ -96,25 +101,35 @@ pub fn deal(config: &Path, invitation: &Path, fingerprint: &ClusterId, out: &Pat
     }
     let count = dealings.len();
     let index = origin.index;
-    let file = if let Some(term) = term {
+    let (file, content) = if let Some(term) = term {
         let mut file = handover_header(dealings.iter().map(|(base, _)| base)).to_vec();
         let mut writer = HandoverWriter::default();
         for (base, dealing) in dealings {
             file.append(&mut writer.push(&Dealt { dealer: loaded.me, base, dealing }));
         }
         let state = Increment::full(&tables, Secrets::All).map_err(damaged)?;
+        let content = state.digest();
         let dealer = Dealer::Node { node: loaded.me, lineage, origin, term, state };
-        file.append(&mut writer.finish(&accepted, dealer, &loaded.identity));
-        file
+        let end = writer.finish(&accepted, dealer, &vouching_identity(&loaded.identity), vouchers);
+        file.append(&mut end.map_err(|refusal| refusal.message)?);
+        (file, content)
     } else {
+        let content = snapshot.digest();
         let source = Source { lineage, origin, snapshot, backup: None };
-        accepted.handover(source, (loaded.me, &loaded.identity), dealings).to_file()
+        (accepted.handover(source, (loaded.me, &loaded.identity), dealings).to_file(), content)
     };
+    match assurance {
+        Assurance::Switch(pin) => report.push_str(&format!("pin {pin}\n")),
+        Assurance::Curve if Strictness::of(&invitation.value.genesis).is_strict() => {
+            report.push_str(&format!("state digest {}\n", state_digest(&origin, &content)));
+        }
+        Assurance::Curve | Assurance::Genesis => {}
+    }
     create_new(out, PRIVATE, &file).map_err(|e| format!("cannot create {}: {e}", out.display()))?;
     let shares = if count == 1 { "share" } else { "shares" };
     Ok(format!(
         "{report}dealt {count} {shares} as of entry {index} to {}\nwrote {}",
-        invitation.summary(),
+        invitation.value.summary(),
         out.display()
     ))
 }

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use symbolon_protocol::error::{ErrorCode, Refusal};
-use symbolon_protocol::genesis::{Genesis, Member};
+use symbolon_protocol::genesis::Member;
 use symbolon_protocol::id::{ClusterId, NodeId};
 use symbolon_protocol::identity::Identity;
+use symbolon_protocol::internal::strict::VoucherScope;
 use symbolon_protocol::table::StoreFault;
 use symbolon_rpc::convert::from_status;
 use symbolon_rpc::dispatch::run_on;
@@ -67,6 +68,8 @@ pub struct Links {
     peers: Peers,
     streams: Arc<Mutex<BTreeMap<(NodeId, Lane), PeerStream>>>,
     dial: Arc<Dial>,
+    /// Shared with the listeners.
+    vouching: Vouching,
 }
 
 /// The task that keeps the stream to one peer on one lane open.
@@ -93,21 +96,22 @@ impl Links {
     /// When no TLS certificate can be made from the identity.
     pub fn new<S: Store>(
         identity: &Identity,
-        genesis: &Genesis,
+        vouching: &Vouching,
         arrival: Arrival,
         boots: PeerBoots<S>,
         peers: Peers,
         workers: Handle,
     ) -> Result<Self, tls::TlsError> {
         let credentials = tls::PeerCredentials::new(identity)?;
-        let vouching = Vouching::of_node(genesis, identity);
-        let cluster = genesis.cluster_id();
+        let dialling = vouching.clone();
+        let cluster = vouching.cluster();
         let control = Handle::current();
         let dial = move |peer: NodeId, member: &Member, lane: Lane| -> Result<PeerStream, tls::TlsError> {
             let _runtime = if lane == Lane::Work { &workers } else { &control }.enter();
             let address = member.peer_address.clone();
             let config = credentials.to(member.key)?;
-            let channel = connect::vouched_channel(address.clone(), config, vouching.clone(), CONNECT_TIMEOUT, |_| ());
+            let channel =
+                connect::vouched_channel(address.clone(), config, Some(dialling.clone()), CONNECT_TIMEOUT, |_| ());
             let up = Arc::default();
             let quarantined = Arc::default();
             let (calls, queue) = mpsc::channel(CALLS_OPEN);
@@ -126,7 +130,7 @@ impl Links {
             let task = tokio::spawn(dialler.run(queue)).abort_handle();
             Ok(PeerStream { address, calls, up, quarantined, task })
         };
-        Ok(Self { peers, streams: Arc::default(), dial: Arc::new(dial) })
+        Ok(Self { peers, streams: Arc::default(), dial: Arc::new(dial), vouching: vouching.clone() })
     }
 }
 
@@ -158,6 +162,10 @@ impl Transport for Links {
 
     fn is_quarantined(&self, node: NodeId) -> bool {
         lock(&self.streams).get(&(node, Lane::Work)).is_some_and(|stream| stream.quarantined.load(Ordering::Relaxed))
+    }
+
+    fn become_strict(&self, scope: &VoucherScope) {
+        self.vouching.become_strict(scope);
     }
 
     fn follow(&self, peers: &BTreeMap<NodeId, Member>) {

@@ -351,6 +351,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Symbolon for ClientSe
             time_ms: self.core.clock_ms(),
             release: env!("CARGO_PKG_VERSION").to_owned(),
             state_version: records::cluster(&self.core.state_tables()).map_or(0, |cluster| cluster.state_version),
+            strict: self.core.is_strict(),
         }))
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::base::id::{ClusterId, Digest, KeyId, KeyVersion, Name, NodeId};
+use crate::base::identity::voucher::Vouchers;
 use crate::base::identity::{PublicKey, tagged_hash};
 use crate::base::wire::encode;
 use crate::command::membership::Followed;
@@ -11,7 +12,8 @@ use crate::command::request::{
 };
 use crate::format::v1::certificate::KeyCertificate;
 use crate::format::v1::outcome::Outcome;
-use crate::holder::fresh::{Claim, Expected, Report};
+use crate::holder::fresh::vouched::claim_of_request;
+use crate::holder::fresh::{Expected, Report};
 use crate::model::electorate::Enforced;
 use crate::model::roster::RosterPlan;
 use crate::state::keys::ceremonies::Spoken;
@@ -180,6 +182,18 @@ impl Anchor {
     /// # Errors
     /// A description of the check that failed.
     pub fn verify(&self, followed: &Followed, facts: &Facts, record: &Digest) -> Result<u64, String> {
+        self.verify_vouched(followed, facts, record, &Vouchers::default())
+    }
+
+    /// Like [`Self::verify`], for a request that was committed with these vouchers. Any release may change this.
+    #[doc(hidden)]
+    pub fn verify_vouched(
+        &self,
+        followed: &Followed,
+        facts: &Facts,
+        record: &Digest,
+        vouchers: &Vouchers,
+    ) -> Result<u64, String> {
         let cluster = followed.cluster();
         let request = self.request.verify(&cluster).map_err(|refusal| refusal.message)?;
         let body = request.body();
@@ -191,7 +205,14 @@ impl Anchor {
         if self.outcome != (Outcome::CeremonyClosed { key, record: *record }) {
             return Err("the anchor's outcome does not show that the ceremony was closed with this record".to_owned());
         }
-        let claim = Claim::Request(&self.request, &self.outcome, self.report.index);
+        let claim = claim_of_request(
+            &self.request,
+            vouchers,
+            &self.outcome,
+            self.report.index,
+            &self.report,
+            self.report.place.as_ref(),
+        );
         let checked = self.report.check(&Expected { cluster, followed, claim });
         match checked.map_err(|what| format!("the anchor has a report {what}"))? {
             checked if checked.enforced == Enforced::No => {

@@ -13,3 +13,4 @@ pub(crate) mod strict;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "tests")]
 mod tests;
+pub(crate) mod voters;

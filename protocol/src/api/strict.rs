@@ -5,6 +5,7 @@ use super::peer::{PeerCall, WorkCall};
 use crate::base::error::Refusal;
 use crate::base::id::{ClusterId, NodeId};
 use crate::base::identity::committing::CommittingKey;
+use crate::base::identity::scope::VoucherScope;
 use crate::base::identity::voucher::{Signed, Voucher, VoucherError};
 use crate::base::identity::{PublicKey, Signature};
 use crate::base::table::{StoreFault, Tables};
@@ -118,11 +119,11 @@ impl Binding {
 
     /// Whether the node with this identity has made a preamble for this end of this connection.
     #[must_use]
-    pub fn is_vouched(&self, node: &PublicKey, preamble: &[u8]) -> bool {
+    pub fn is_vouched(&self, node: &PublicKey, scope: &VoucherScope, preamble: &[u8]) -> bool {
         decode::<(Signature, Voucher)>(preamble).is_ok_and(|(signature, voucher)| {
             node.verifies_tagged(CONNECTION, &self.cluster, &self.payload(), &signature)
                 && voucher.signatures().contains(&signature)
-                && voucher.verify(node, &self.cluster).is_ok()
+                && voucher.verify(node, scope).is_ok()
         })
     }
 

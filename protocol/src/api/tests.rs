@@ -68,7 +68,7 @@ fn fuzz_backup() {
     let cluster = ClusterId::from_bytes([0; _]);
     symbolon_fuzz::run([encode(&Receipts { cluster, batches: Vec::new() })], move |bytes| {
         [
-            read::<StateFile>(bytes).is_some_and(|state| state.verify().is_ok()),
+            read::<StateFile>(bytes).is_some_and(|state| state.verify(&Default::default()).is_ok()),
             read::<Handover>(bytes).is_some_and(|handover| handover.verify(&invitation, &cluster).is_ok()),
             read::<BackupFile>(bytes).is_some_and(|file| file.verify(&mut || ()).is_ok()),
             read::<Dealings>(bytes).is_some(),

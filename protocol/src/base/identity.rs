@@ -4,6 +4,7 @@
 pub(crate) mod committing;
 mod kinds;
 mod ml_dsa;
+pub(crate) mod scope;
 pub(crate) mod voucher;
 
 use std::sync::Arc;

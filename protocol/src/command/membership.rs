@@ -18,10 +18,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use super::request::{Action, RequestBody, SignedRequest, VerifiedRequest};
+use self::vouched::Demand;
+use super::request::strict::StrictCommand;
+use super::request::{Action, Command, RequestBody, SignedRequest, VerifiedRequest};
 use crate::base::collect::CollectMap as _;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{ClusterId, Digest, Name, NodeId, StoreId};
+use crate::base::identity::scope::VoucherScope;
 use crate::base::identity::voucher::Vouchers;
 use crate::base::identity::{Domain, PublicKey, Signature, tagged_hash};
 use crate::base::limits;
@@ -31,6 +34,7 @@ use crate::format::v1::certificate::Activation;
 use crate::format::v1::genesis::{Genesis, Member, MemberRole, hex_lines};
 use crate::format::v1::outcome::Outcome;
 use crate::format::v5::strictness::Strictness;
+use crate::format::v5::switch::Pin;
 
 /// The rules for membership changes that differ between state versions.
 #[derive(Clone, Copy)]
@@ -129,6 +133,11 @@ impl Membership {
             return refuse(ErrorCode::WrongState, "the last voter cannot leave");
         }
         Ok(Some(next))
+    }
+
+    /// The membership after the switch to strictness, which changes only its version.
+    pub(crate) fn after_switch(&self) -> Self {
+        Self { version: self.version.saturating_add(1), ..self.clone() }
     }
 
     fn add(&mut self, rules: MembershipRules, id: NodeId, member: &Member) -> Result<(), Refusal> {
@@ -300,8 +309,12 @@ pub struct Followed {
     /// The earlier memberships, starting with genesis.
     before: Vec<Arc<Membership>>,
     links: Vec<Arc<Link>>,
-    strictness: Strictness,
-    /// In a strict cluster, the vouchers of each link.
+    /// Whose vouchers count, once the cluster is strict.
+    scope: Option<VoucherScope>,
+    /// The pin of the switch, if a link has made the cluster strict.
+    pin: Option<Pin>,
+    demand: Demand,
+    /// The vouchers of each link that needed any.
     vouchers: Vec<Arc<Vouchers>>,
 }
 
@@ -317,7 +330,9 @@ impl Followed {
     pub fn genesis(genesis: &Genesis) -> Self {
         let newest = Arc::new(Membership::genesis(genesis));
         let (before, links, vouchers) = Default::default();
-        Self { cluster: genesis.cluster_id(), newest, before, links, strictness: Strictness::of(genesis), vouchers }
+        let cluster = genesis.cluster_id();
+        let scope = Strictness::of(genesis).is_strict().then(|| cluster.into());
+        Self { cluster, newest, before, links, scope, pin: None, demand: Demand::Vouchers, vouchers }
     }
 
     /// The newest verified membership version.
@@ -380,28 +395,20 @@ impl Followed {
             return Err(ChainError::Version { expected, found: head.membership });
         }
         let before = &self.newest;
-        let request = link.request.verify(&self.cluster).map_err(ChainError::Request)?;
-        let signer = request.body().client;
-        if !before.accepts(&signer, &request.body().action) {
-            return Err(ChainError::Signer(Box::new(signer)));
-        }
-        let next = before.after(&request.body().action).map_err(ChainError::Rule)?.ok_or(ChainError::NoChange)?;
-        let leaf = Leaf {
-            index: head.index,
-            entry: link.place.entry,
-            outcome: next.outcome(&request).digest(),
-            writes: link.place.writes,
-        };
+        let request = link.request.verify_command(&self.cluster).map_err(ChainError::Request)?;
+        let (next, switched) = self.after(request.body())?;
+        let outcome =
+            Outcome::MembershipChanged { version: next.version, request: request.digest(), membership: next.digest() };
+        let leaf =
+            Leaf { index: head.index, entry: link.place.entry, outcome: outcome.digest(), writes: link.place.writes };
         if !includes_last(&leaf.hash(), head.index, &link.place.path, &head.root) {
             return Err(ChainError::History);
         }
         let voters = before.voters();
         let endorsers = endorsers(&self.cluster, &voters, head, &link.heads);
         link.heads.retain(|node, _| endorsers.contains(node));
-        let vouchers = self
-            .strictness
-            .is_strict()
-            .then(|| vouched::retain_vouched_heads(&mut link, &self.cluster, &voters, offered));
+        let scope = self.scope.as_ref().filter(|_| self.demand == Demand::Vouchers);
+        let vouchers = scope.map(|scope| vouched::retain_vouched_heads(&mut link, scope, &voters, offered));
         let vouchers = vouchers.transpose()?;
         if !is_majority(link.heads.len(), voters.len()) {
             return Err(ChainError::Heads);
@@ -409,7 +416,27 @@ impl Followed {
         self.vouchers.extend(vouchers.map(Arc::new));
         self.before.push(std::mem::replace(&mut self.newest, Arc::new(next)));
         self.links.push(Arc::new(link));
+        if switched.is_some() {
+            self.scope = switched;
+            self.pin = Some(Pin::of(&self.cluster, self.links.iter().map(|link| link.place.head).collect()));
+        }
         Ok(())
+    }
+
+    /// The membership after a request, and for a switch whose vouchers count from then on.
+    fn after(&self, body: &RequestBody<Command>) -> Result<(Membership, Option<VoucherScope>), ChainError> {
+        let before = &self.newest;
+        match &body.action {
+            Command::Action(action) if before.accepts(&body.client, action) => {
+                Ok((before.after(action).map_err(ChainError::Rule)?.ok_or(ChainError::NoChange)?, None))
+            }
+            Command::Strict(StrictCommand::Switch(_)) if self.scope.is_some() => Err(ChainError::NoChange),
+            Command::Strict(StrictCommand::Switch(switch)) if before.is_administrator(&body.client) => {
+                let scope = switch.scope(self.cluster, &before.members).map_err(ChainError::Rule)?;
+                Ok((before.after_switch(), Some(scope)))
+            }
+            _ => Err(ChainError::Signer(Box::new(body.client))),
+        }
     }
 
     /// Verifies and appends links, skipping those that are already known. Returns the number appended.

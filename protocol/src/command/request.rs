@@ -36,6 +36,7 @@ mod service;
 mod session;
 mod settings;
 mod signing;
+pub(crate) mod strict;
 mod tenant;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]

@@ -10,7 +10,7 @@ const WRAPPED: u8 = 0x3c;
 /// The largest entry with vouchers, in bytes.
 pub const VOUCHED_ENTRY_BYTES: usize = 64 * 1_024;
 /// The largest join ticket with vouchers, in bytes.
-pub(crate) const VOUCHED_TICKET_BYTES: usize = 256 << 20;
+pub const VOUCHED_TICKET_BYTES: usize = 256 << 20;
 
 /// An entry with the vouchers for its signatures. Without any, it is encoded like the entry.
 #[derive(Debug, Clone)]

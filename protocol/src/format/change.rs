@@ -40,6 +40,7 @@ impl From<Change> for Outcome {
             }
             Change::Upgraded { to } => Self::Upgraded { to },
             Change::Custodians
+            | Change::IdentityDeclared
             | Change::BackupBegun
             | Change::BackupConfirmed
             | Change::BackupWritten

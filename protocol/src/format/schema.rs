@@ -291,6 +291,12 @@ pub mod replicated {
         LINK_VOUCHERS = 0x96, link_vouchers(version: u64 => version.to_be_bytes());
         /// In a strict cluster, the voucher for a proposal that may become a link.
         PROPOSAL_VOUCHERS = 0x97, proposal_vouchers(request: &Digest => request.as_bytes());
+        /// The pin and the bound keys of a cluster that has switched to strictness (singleton).
+        SWITCH = 0x98, switch();
+        /// Marks a cluster that is strict or switching (singleton).
+        STRICT = 0x9a, strict();
+        /// Marks a client's or custodian's key that is known to commit to an ML-DSA key.
+        COMMITTING = 0x99, committing(key: &PublicKey => key.as_bytes());
         /// Who imports or imported a version into this cluster, and its public key.
         IMPORTS = b'\'', import(id: &KeyId => id.as_bytes(), number: KeyVersion => number.get().to_be_bytes());
         /// A credential lease, by mount and id.

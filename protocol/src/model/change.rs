@@ -105,6 +105,8 @@ pub(crate) enum Change {
     BackupInclusion {
         key: KeyId,
     },
+    /// A key is known to commit to an ML-DSA key.
+    IdentityDeclared,
     BackupBegun,
     BackupConfirmed,
     /// The backup service has written a part.

@@ -64,7 +64,6 @@ use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::Activation;
 use crate::format::v1::genesis::{Genesis, StartCertificate};
 use crate::format::v1::outcome::Outcome;
-use crate::format::v5::strictness::Strictness;
 use crate::model::change::Change;
 
 /// Why an entry changed nothing: it was refused, or the store failed and the node must stop.
@@ -247,12 +246,12 @@ fn decode_entry(
     bytes: &[u8],
 ) -> Result<VouchedEntry, Stop> {
     let rules = Rules::of(cluster.state_version)?;
-    if !Strictness::of(genesis).is_strict() {
+    let Some(scope) = strict::scope(tables, genesis, cluster)? else {
         return Ok(VouchedEntry { entry: rules.decode(bytes)?, vouchers: Vouchers::default() });
-    }
+    };
     let vouched: VouchedEntry = rules.decode(bytes)?;
     let signatures = strict::of_payload(tables, &vouched.entry.payload)?;
-    strict::check_entry_vouchers(&cluster.cluster, &signatures, &vouched.vouchers)?;
+    strict::check_entry_vouchers(&scope, &signatures, &vouched.vouchers)?;
     Ok(vouched)
 }
 
@@ -281,9 +280,10 @@ fn apply_payload(
     if !cluster.started {
         return refuse(ErrorCode::NoQuorum, "the cluster has not started: its start certificate comes first");
     }
+    strict::switch::admit(tables, cluster, &payload)?;
     match payload {
         Payload::Start(_) | Payload::Tick => Ok(Outcome::Noted),
-        Payload::Request(request) => Ok(apply_request(tables, Strictness::of(genesis), cluster, index, &request)?),
+        Payload::Request(request) => Ok(apply_request(tables, cluster, index, &request)?),
         Payload::Generate(vote) => operations::vote(tables, cluster, vote),
         Payload::Witness(witness) => shares::witness(tables, cluster, &witness),
         Payload::Expire { operation, epoch } => operations::expire(tables, cluster, &operation, epoch),
@@ -292,7 +292,10 @@ fn apply_payload(
         Payload::Refresh { key, version } => upkeep::start_due_refresh(tables, cluster, &key, version),
         Payload::Need(need) => upkeep::report_missing_share(tables, cluster, &need),
         Payload::Supports(support) => upgrade::record_support(tables, cluster, &support),
-        Payload::Endorse(endorsement) => links::endorse(tables, cluster, &endorsement),
+        Payload::Endorse(endorsement) => {
+            let outcome = links::endorse(tables, cluster, &endorsement)?;
+            strict::switch::complete(tables, cluster, index).map(|()| outcome)
+        }
         Payload::Anchor(anchor) => anchors::anchor(tables, cluster, &anchor),
         Payload::Rotate { key, version } => rotations::start_due_rotation(tables, cluster, &key, version),
         Payload::Scheduled { key, number } => schedules::execute_due(tables, cluster, index, &key, number),
@@ -319,12 +322,11 @@ fn start(
 /// returns the same outcome.
 fn apply_request(
     tables: &mut Transaction<'_>,
-    strictness: Strictness,
     cluster: &ClusterRecord,
     index: u64,
     request: &SignedRequest,
 ) -> Result<Outcome, StoreFault> {
-    let verified = match verify_request(Rules::of(cluster.state_version)?, strictness, cluster, request) {
+    let verified = match verify_request(Rules::of(cluster.state_version)?, cluster, request) {
         Ok(verified) => verified,
         Err(refusal) => return Ok(Outcome::Refused(refusal)),
     };
@@ -363,7 +365,6 @@ fn apply_request(
 /// Checks a committed request's size, encoding and signatures, and that the state version in force supports it.
 fn verify_request(
     rules: &Rules,
-    strictness: Strictness,
     cluster: &ClusterRecord,
     request: &SignedRequest,
 ) -> Result<VerifiedRequest<Command>, Refusal> {
@@ -372,9 +373,6 @@ fn verify_request(
     rules.decode::<RequestBody<Command>>(&request.body.0)?;
     let verified = request.verify_committed(&cluster.cluster)?;
     rules.admit(verified.body())?;
-    if strictness.is_strict() {
-        strict::check_strict_command(&verified.body().action)?;
-    }
     Ok(verified)
 }
 
@@ -389,6 +387,7 @@ pub fn unknown_client(request: &VerifiedRequest<impl AsCommand>) -> Refusal {
 fn decide(tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
     let approvals = check_right(tables, cx.cluster.time_ms, cx.client, cx.request)?;
     log_key::admit(tables, cx.client, cx.body())?;
+    strict::commands::admit(tables, &cx.body().action)?;
     let has_ceremony = cx.body().action.creates_key().is_some_and(|create| create.ceremony.is_some());
     let needs_second_person = access::suspensions::needs_second_person(tables, cx.client, &cx.body().action)?;
     let is_approved = approvals.is_empty() || proposals::replacements::is_approved_step(tables, cx, &approvals)?;

@@ -315,6 +315,7 @@ pub fn initial(genesis: &Genesis) -> BTreeMap<Vec<u8>, Vec<u8>> {
     }
     tables.extend(super::cluster::members::initial(genesis));
     if strictness.is_strict() {
+        tables.insert(schema::strict(), encode(&super::cluster::strict::Stage::Strict));
         tables.insert(schema::settings(), encode(&BTreeSet::from([crate::model::settings::Setting::PostQuantum])));
     }
     for (name, key) in &genesis.administrators {

@@ -12,7 +12,9 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::fresh::{Checked, Claim, Enforced, Expected, Report};
 use symbolon_protocol::id::{KeyId, KeyVersion, NodeId, RequestId, Threshold};
 use symbolon_protocol::identity::{Identity, PublicKey, Signature};
-use symbolon_protocol::internal::strict::{CommittingKey, Voucher, Vouchers, signatures_of_request, take_links};
+use symbolon_protocol::internal::strict::{
+    CommittingKey, Opening, Voucher, Vouchers, signatures_of_request, take_links,
+};
 use symbolon_protocol::membership::Followed;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{
@@ -76,6 +78,11 @@ impl Client {
 
     pub(crate) fn public(&self) -> PublicKey {
         self.identity.public()
+    }
+
+    /// The proof that this client's identity commits to an ML-DSA key.
+    pub(crate) fn opening(&self) -> Result<Opening, String> {
+        Ok(CommittingKey::of(&self.identity).ok_or("the client has no ML-DSA key")?.opening().clone())
     }
 
     pub(crate) fn session_key(&self) -> SessionKey {

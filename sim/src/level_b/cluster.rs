@@ -19,7 +19,7 @@ use symbolon_node::core::types::Timing;
 use symbolon_protocol::genesis::{Genesis, Member, MemberRole};
 use symbolon_protocol::id::{BootId, Name, NodeId, StoreId};
 use symbolon_protocol::identity::Identity;
-use symbolon_protocol::internal::strict::{Strictness, reproducible_identity};
+use symbolon_protocol::internal::strict::{Strictness, reproducible_identity, reproducible_vouching_identity};
 use symbolon_protocol::membership::Followed;
 use symbolon_protocol::sign::arithmetic::Backend;
 use symbolon_protocol::state::{self, records};
@@ -131,6 +131,30 @@ impl Machine {
     }
 }
 
+/// Whether a cluster is strict, and since when.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Regime {
+    Always(Strictness),
+    /// Its clients have committing identities, and the scenario makes it strict.
+    Switching,
+}
+
+impl Regime {
+    const fn initial(self) -> Strictness {
+        match self {
+            Self::Always(strictness) => strictness,
+            Self::Switching => Strictness::Off,
+        }
+    }
+
+    const fn eventual(self) -> Strictness {
+        match self {
+            Self::Always(strictness) => strictness,
+            Self::Switching => Strictness::Strict,
+        }
+    }
+}
+
 /// The identity of a secret. Its vouchers depend on nothing else, so that a run can be replayed.
 pub(crate) fn identity_from(strictness: Strictness, secret: &[u8; 32]) -> Identity {
     match strictness {
@@ -161,7 +185,8 @@ fn member(id: NodeId, identity: &Identity, role: MemberRole) -> Result<Member, S
 
 impl Cluster {
     /// Writes genesis, with one administrator. Nothing runs yet.
-    pub(crate) fn found(seed: u64, shape: Shape, strictness: Strictness) -> Result<Self, String> {
+    pub(crate) fn found(seed: u64, shape: Shape, regime: Regime) -> Result<Self, String> {
+        let strictness = regime.eventual();
         let trace = Trace::begin();
         let ledger = Ledger::default();
         let mut members = BTreeMap::new();
@@ -170,7 +195,7 @@ impl Cluster {
             let Some(id) = NodeId::new(number) else { continue };
             let machine = Machine::new(seed, id);
             let role = if number <= shape.voters { MemberRole::Voter } else { MemberRole::Learner };
-            members.insert(id, member(id, &identity_from(strictness, &machine.secret), role)?);
+            members.insert(id, member(id, &identity_from(regime.initial(), &machine.secret), role)?);
             machines.insert(id, Machine { is_member: true, ..machine });
         }
         let genesis = Genesis {
@@ -178,7 +203,7 @@ impl Cluster {
             members,
             administrators: BTreeMap::from([(name("administrator")?, administrator(seed, strictness).public())]),
             checkpoint_entries: shape.checkpoint_entries,
-            salt: strictness.salt(SharedRng::new(derive(seed, "salt", &[])).bytes()),
+            salt: regime.initial().salt(SharedRng::new(derive(seed, "salt", &[])).bytes()),
         };
         genesis.check().map_err(|e| e.to_string())?;
         Ok(Self {
@@ -268,10 +293,18 @@ impl Cluster {
         lock(&self.machines).entry(me).and_modify(|machine| machine.is_member = false);
     }
 
+    /// A founder of a cluster that is to switch has a plain identity, which can vouch all the same.
+    fn identity_of(&self, node: NodeId, secret: &[u8; 32]) -> Identity {
+        if self.strictness != Strictness::of(&self.genesis) && self.genesis.members.contains_key(&node) {
+            return reproducible_vouching_identity(&Identity::from_seed(secret));
+        }
+        identity_from(self.strictness, secret)
+    }
+
     /// The identity of a node: also who is Byzantine has it.
     pub(crate) fn identity(&self, me: NodeId) -> Result<Identity, String> {
         let machine = lock(&self.machines).get(&me).cloned().ok_or_else(|| format!("there is no machine {me}"))?;
-        Ok(identity_from(self.strictness, &machine.secret))
+        Ok(self.identity_of(me, &machine.secret))
     }
 
     /// Sets the time of day of a machine, so many milliseconds off.
@@ -350,7 +383,7 @@ impl Cluster {
         let day = machine.day;
         let parts = Parts {
             me,
-            identity: identity_from(self.strictness, &machine.secret),
+            identity: self.identity_of(me, &machine.secret),
             genesis: Arc::clone(&self.genesis),
             boot,
             store: store.clone(),

@@ -245,6 +245,8 @@ scenarios! {
     BrokenCurveControl("broken-curve-control") => strict::play_attacks(Strictness::Off);
     /// The same attacker asks for a signature of a generated RSA key, in both kinds of cluster.
     BrokenCurveRsa("broken-curve-rsa") => strict::play_rsa();
+    /// A cluster becomes strict while a node is down. That node follows, and so does a new one.
+    StrictSwitch("strict-switch") => strict::play_switch();
 }
 
 impl Scenario {

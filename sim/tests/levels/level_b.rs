@@ -374,6 +374,11 @@ fn a_strict_cluster_relays_every_kind_of_statement() {
 }
 
 #[test]
+fn a_cluster_becomes_strict_while_a_node_is_down() {
+    succeeds(Scenario::StrictSwitch, 3);
+}
+
+#[test]
 fn an_attacker_who_breaks_the_curve_harms_only_a_cluster_that_is_not_strict() {
     succeeds(Scenario::BrokenCurve, 2);
     succeeds(Scenario::BrokenCurveControl, 2);

@@ -123,7 +123,7 @@ impl Liar {
         let honest = SymbolonClient::new(vouched_channel(
             honest.to_owned(),
             outward,
-            Vouching::of_client(genesis),
+            Some(Vouching::of_genesis(genesis)),
             CONNECT,
             drop,
         ));

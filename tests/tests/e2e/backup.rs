@@ -225,7 +225,7 @@ pub(crate) fn forge_handover(
         let dealt = place.decode(&file[place.offset as usize..][..place.length as usize]).unwrap();
         forged.append(&mut writer.push(&alter(&accepted, dealt)));
     }
-    forged.append(&mut writer.finish(&accepted, source, identity));
+    forged.append(&mut writer.finish(&accepted, source, identity, Default::default()).unwrap());
     forged
 }
 

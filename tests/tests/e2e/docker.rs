@@ -147,7 +147,11 @@ fn five_containers_sign_and_one_is_cut_off() {
         return skip("docker", "the docker-compose test", &format!("there is {what}"));
     };
 
-    let compose = Compose::new(words);
+    let mut compose = Compose::new(words);
+    for flag in ["--strict", ""] {
+        compose.environment.insert("SYMBOLON_STRICT_FLAG".to_owned(), flag.to_owned());
+        assert_eq!(compose.compose(&["config"]).exits(0).text().contains("--strict"), !flag.is_empty());
+    }
     compose.build_image();
     compose.compose(&["up", "-d", "--no-build"]).exits(0);
     compose.wait_until_healthy();

@@ -1,6 +1,10 @@
 //! Strict clusters, as their users see them. `attacks` has the attacker who breaks the curve.
 
 mod attacks;
+mod backups;
+mod frozen;
+mod reply_keys;
+mod switch;
 
 use serde_json::json;
 use symbolon_tests::{Cluster, Shell};
@@ -42,6 +46,26 @@ fn a_strict_cluster_serves_keys_secrets_and_audits_across_a_restart() {
 }
 
 #[test]
+fn a_strict_cluster_imports_a_key_and_closes_a_ceremony() {
+    let cluster = strict_cluster();
+    let sh = Shell::new(cluster.cli());
+    sh.ok("openssl genpkey -algorithm ed25519 -out whole.pem; openssl pkey -in whole.pem -pubout -out public.pem
+           symbolon cluster settings --enable key-import; symbolon key import old whole.pem
+           date >message; symbolon sign old message --format raw --out signature
+           openssl pkeyutl -verify -pubin -inkey public.pem -rawin -in message -sigfile signature
+           symbolon identity new --file ann; symbolon client add ann --public-key ann.pub --role auditor --key none");
+    let plan = "symbolon ceremony plan root --participant admin=node1,node2,node3 --participant ann -o json";
+    let digest = sh.ok(plan).json()["digest"].clone();
+    let made = sh
+        .ok(&format!("symbolon --identity ann ceremony confirm {digest} >&2; symbolon ceremony run {digest} -o json"));
+    sh.ok(&format!(
+        "for node in node1 node2 node3; do symbolon ceremony attest root --node $node --check {}; done
+         symbolon ceremony record root --out record; symbolon ceremony verify record",
+        made.json()["check_value"]
+    ));
+}
+
+#[test]
 fn a_member_joins_after_an_approval_and_a_new_client_follows() {
     let cluster = strict_cluster();
     let sh = Shell::new(cluster.cli());
@@ -80,13 +104,12 @@ fn a_second_factor_needs_its_own_voucher_and_its_whole_public_file() {
 fn what_a_strict_cluster_cannot_protect_is_refused_with_the_cause() {
     let cluster = strict_cluster();
     let sh = Shell::new(cluster.cli());
-    sh.ok("openssl genpkey -algorithm ed25519 -out whole.pem
+    sh.ok("(unset SYMBOLON_GENESIS; symbolon custodian new a); symbolon custodian new b
            (unset SYMBOLON_GENESIS; symbolon identity new --file plain)
            symbolon client add plain --public-key plain.pub --role auditor --key '*'");
     for (command, cause) in [
-        ("key import old whole.pem", "imports no keys"),
         ("cluster settings --disable post-quantum", "keeps the setting"),
-        ("backup run --dir folder", "has no backups"),
+        ("custodian set --threshold 2 a.custodian b.custodian", "custodian `a` has no ML-DSA key"),
         ("doctor --production", "since it is strict"),
         ("client add second --public-key plain.pub --role admin", "give the .pub file"),
         ("--identity plain key list", "commits to no ML-DSA key"),
@@ -94,7 +117,17 @@ fn what_a_strict_cluster_cannot_protect_is_refused_with_the_cause() {
         let refused = sh.run(&format!("symbolon {command}")).says(cause);
         assert_ne!(refused.code, 0, "{refused}");
     }
-    sh.ok("symbolon status").prints(", strict,");
+    let with_operator = |key: &str| {
+        format!(
+            r#"symbolon config show >cluster.toml
+               printf '[clients.otto]\npublic_key = """%s"""\nroles = ["operator"]\n' "$({key})" >>cluster.toml
+               symbolon config apply cluster.toml"#
+        )
+    };
+    sh.ok("symbolon identity new --file otto");
+    assert_ne!(sh.run(&with_operator("head -n 1 otto.pub")).says("give the whole .pub file").code, 0);
+    sh.ok(&with_operator("cat otto.pub"));
+    sh.ok("symbolon --identity otto status").prints(", strict,");
     let strict = Newcomer::init(&cluster, "node5").line.clone();
     let forgetful = format!("symbolond genesis --name n --admin a=plain.pub --enrolment {strict} --out genesis");
     assert_ne!(sh.run(&forgetful).says("add --strict").code, 0);

@@ -135,7 +135,13 @@ impl<'a> Anonymous<'a> {
             None | Some("") => bad(format!("missing {name}")),
             Some(text) => Ok(text),
         };
-        let genesis = || data(json!({"genesis": broker()?.minter().owner().client().trust().genesis().to_file()}));
+        let genesis = || {
+            let trust = broker()?.minter().owner().client().trust();
+            let pin = trust.followed().pin().map(|pin| pin.to_string());
+            data(
+                json!({"genesis": trust.genesis().to_file(), "strict": trust.strictness().is_strict(), "strict_pin": pin}),
+            )
+        };
         match self.step {
             Step::Genesis => genesis(),
             Step::Issuer(role) => {

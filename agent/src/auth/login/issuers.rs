@@ -18,6 +18,7 @@ use zeroize::Zeroizing;
 use super::failure::Failure;
 use super::key_set::{IssuerKey, KeySet};
 use crate::base::config::IssuerSettings;
+use crate::base::exposure;
 use crate::base::files::read_secret;
 
 /// How long a key that the issuer has withdrawn is still accepted.
@@ -152,6 +153,7 @@ impl Issuer {
         if keys_file.is_some() {
             return self.read_keys();
         }
+        exposure::note_issuer(keys_url.as_ref().unwrap_or(url));
         let mut web = self.web();
         web.authorization = token_file.as_ref().map(bearer).transpose()?;
         let document = match keys_url {
@@ -164,6 +166,7 @@ impl Issuer {
     /// Fetches the keys from a discovered URL. The bearer token is sent only to the issuer's own origin, because
     /// whoever gets it can use it.
     async fn fetch_discovered(&self, web: &Web, jwks_uri: &str) -> Result<Value, Error> {
+        exposure::note_issuer(jwks_uri);
         let url = &self.settings.url;
         if web.authorization.is_none() || origin(jwks_uri) == origin(url) {
             return web.get(jwks_uri).await;

@@ -11,6 +11,7 @@ use zeroize::Zeroizing;
 use super::failure::Failure;
 use super::issuers::bearer;
 use crate::base::config::TokenReviewSettings;
+use crate::base::exposure;
 
 const API: &str = "authentication.k8s.io/v1";
 
@@ -56,6 +57,7 @@ impl<'a> Reviewer<'a> {
         let url = format!("{}/apis/{API}/tokenreviews", self.url.trim_end_matches('/'));
         let request =
             json!({"apiVersion": API, "kind": "TokenReview", "spec": {"token": token, "audiences": audiences}});
+        exposure::note_issuer(&url);
         let (code, answer) = web.call(&url, Some(("application/json", request.to_string()))).await?;
         let problem = match (code, answer.get("status"), self.token_file) {
             (200 | 201, Some(status), _) => return Ok(status.clone()),

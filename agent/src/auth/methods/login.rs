@@ -16,7 +16,6 @@ use symbolon_client::{Error, Name};
 use symbolon_files::escape;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::internal::secret_id_hash;
-use symbolon_protocol::internal::strict::Strictness;
 use zeroize::Zeroizing;
 
 use super::entity::{self, ShownEntity};
@@ -280,8 +279,7 @@ impl Mount {
         let servers = &self.delegator.methods.servers;
         let record = &role.record;
         if self.method() != AuthMethod::AppRole {
-            let genesis = self.delegator.backend().client().trust().genesis();
-            check_strict(Strictness::of(genesis), login.credential.trim())?;
+            check_strict(self.delegator.backend().client().trust().strictness(), login.credential.trim())?;
         }
         match self.method() {
             AuthMethod::AppRole => {

@@ -9,7 +9,8 @@ use symbolon_protocol::backup::custodian::Custody;
 use symbolon_protocol::backup::{BATCH, VersionId};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, Name, NodeId};
-use symbolon_protocol::internal::backup::{Dealings, Offer, WrittenDealings, complete_dealers};
+use symbolon_protocol::internal::backup::{Dealings, DealingsFile, Offer, WrittenDealings, complete_dealers};
+use symbolon_protocol::membership::Followed;
 use symbolon_protocol::request::ServiceCommand;
 
 use super::Service;
@@ -36,13 +37,22 @@ pub(super) struct StoredSet {
     pub(super) custody: Digest,
     pub(super) dealers: Vec<NodeId>,
     pub(super) public_key: [u8; 32],
+    /// Whether a majority of the voters vouches for it.
+    pub(super) is_vouched: bool,
 }
 
-impl From<&Dealings> for StoredSet {
-    fn from(dealings: &Dealings) -> Self {
+impl StoredSet {
+    fn new(file: &DealingsFile, followed: &Followed) -> Self {
+        let dealings = &file.value;
         let dealers = dealings.part.dealings.keys().copied().collect();
         let public_key = dealings.part.certificate.core.public_key;
-        Self { report: dealings.report(), custody: dealings.custody.digest(), dealers, public_key }
+        Self {
+            report: dealings.report(),
+            custody: dealings.custody.digest(),
+            dealers,
+            public_key,
+            is_vouched: file.is_vouched(followed),
+        }
     }
 }
 
@@ -89,11 +99,12 @@ impl Service<'_> {
     /// Reads every file of dealings. A damaged one is set aside, so that its version is dealt again.
     pub(super) fn read_dealings(&mut self) -> Result<(), Error> {
         let mut stored: BTreeMap<VersionId, Vec<StoredSet>> = BTreeMap::new();
+        let followed = self.client.trust().followed();
         for (id, path) in self.folder.dealings_paths()? {
-            let found = match folder::read::<Dealings>(&path) {
-                Ok(dealings) => {
-                    self.check_cluster(dealings.part.certificate.core.cluster)?;
-                    Some(StoredSet::from(&dealings)).filter(|set| self.folder.dealings_path(&set.report) == path)
+            let found = match folder::read::<DealingsFile>(&path) {
+                Ok(file) => {
+                    self.check_cluster(file.value.part.certificate.core.cluster)?;
+                    Some(StoredSet::new(&file, &followed)).filter(|set| self.folder.dealings_path(&set.report) == path)
                 }
                 Err(error) if error.code() == ErrorCode::VerificationFailed => None,
                 Err(error) => {
@@ -113,12 +124,16 @@ impl Service<'_> {
             }
         }
         self.stored = stored;
+        self.links_at_reading = followed.version();
         Ok(())
     }
 
-    /// Whether a set was dealt to these custodians, by holders that are not left out.
+    /// Whether a set was dealt to these custodians, by holders that are not left out. In a strict cluster, the
+    /// voters must vouch for it.
     pub(super) fn is_usable(&self, set: &StoredSet, custody: Digest) -> bool {
-        set.custody == custody && set.dealers.iter().all(|dealer| !self.without.contains(dealer))
+        (set.is_vouched || !self.client.trust().is_strict())
+            && set.custody == custody
+            && set.dealers.iter().all(|dealer| !self.without.contains(dealer))
     }
 
     pub(super) fn best_set(&self, id: &VersionId, custody: Digest) -> Option<&StoredSet> {
@@ -165,8 +180,11 @@ impl Service<'_> {
                 self.client.deal_round(&mut collection, &|_, _, _| ()).await;
                 collection.excluded.extend(collection.failed.keys());
             }
-            for (id, part) in std::mem::take(&mut collection.parts) {
-                written += usize::from(self.keep(id, part, &collection, custody)?);
+            let parts = std::mem::take(&mut collection.parts).into_iter();
+            let sets =
+                Vec::from_iter(parts.filter_map(|(id, part)| self.worth_keeping(id, part, &collection, custody)));
+            for batch in sets.chunks(BATCH) {
+                written += self.keep(batch, &collection).await?;
             }
         }
         self.warn_of_delays(&versions);
@@ -245,43 +263,65 @@ impl Service<'_> {
         }
     }
 
-    /// Stores what was dealt of a version, if it can be restored and is more than the folder has. Returns whether the
-    /// version is now written.
-    fn keep(
+    /// The set that was dealt of a version, if it can be restored and is more than the folder has. Otherwise the
+    /// version is postponed.
+    fn worth_keeping(
         &mut self,
         id: VersionId,
         part: Option<Part>,
         collection: &Collection,
         custody: &Custody,
-    ) -> Result<bool, Error> {
+    ) -> Option<Dealings> {
         let Some(part) = part else {
             self.postpone(&id, "its certificate is not complete yet".to_owned(), None);
-            return Ok(false);
+            return None;
         };
         if part.is_spoiled(custody) {
             self.postpone(&id, crate::backup::SPOILED.to_owned(), None);
-            return Ok(false);
+            return None;
         }
         let core = &part.certificate.core;
         let dealers = part.dealings.len();
-        let wanted = complete_dealers(core);
-        let can_restore = dealers >= core.threshold.get();
-        let mut stored = self.best_set(&id, custody.digest()).map_or(0, |set| set.dealers.len());
-        if dealers >= wanted || (can_restore && dealers > stored) {
-            let dealings = Dealings { session: collection.backup, custody: custody.clone(), part };
-            self.folder.write_dealings(&dealings)?;
-            let set = StoredSet::from(&dealings);
+        let stored = self.best_set(&id, custody.digest()).map_or(0, |set| set.dealers.len());
+        if dealers >= complete_dealers(core) || (dealers >= core.threshold.get() && dealers > stored) {
+            return Some(Dealings { session: collection.backup, custody: custody.clone(), part });
+        }
+        self.postpone_degraded(&part, stored, collection);
+        None
+    }
+
+    /// Stores sets, with the voters' proof in a strict cluster. Returns how many versions are now written.
+    async fn keep(&mut self, sets: &[Dealings], collection: &Collection) -> Result<usize, Error> {
+        let proof = match self.client.prove_sets(collection.backup, sets.iter().map(Dealings::summary).collect()).await
+        {
+            Ok(proof) => proof,
+            Err(error) => {
+                sets.iter().for_each(|set| self.postpone(&set.part.id(), error.message().to_owned(), None));
+                return Ok(0);
+            }
+        };
+        let followed = self.client.trust().followed();
+        let mut written = 0;
+        for dealings in sets {
+            let file = DealingsFile { value: dealings.clone(), proof: proof.clone() };
+            self.folder.write_dealings(&file)?;
+            let set = StoredSet::new(&file, &followed);
+            if set.report.is_complete {
+                self.due.remove(&set.report.version);
+                written += 1;
+            } else {
+                self.postpone_degraded(&dealings.part, set.dealers.len(), collection);
+            }
             self.unreported.push(set.report);
-            self.stored.entry(id).or_default().push(set);
-            stored = dealers;
+            self.stored.entry(set.report.version).or_default().push(set);
         }
-        if dealers >= wanted {
-            self.due.remove(&id);
-            return Ok(true);
-        }
+        Ok(written)
+    }
+
+    fn postpone_degraded(&mut self, part: &Part, stored: usize, collection: &Collection) {
         let failures = collection.failed.iter().map(|(node, why)| format!("; {}: {why}", self.client.node_name(*node)));
-        self.postpone(&id, shortfall(stored, wanted) + &failures.collect::<String>(), None);
-        Ok(false)
+        let reason = shortfall(stored, complete_dealers(&part.certificate.core)) + &failures.collect::<String>();
+        self.postpone(&part.id(), reason, None);
     }
 
     /// Tries a version again after `delay`, or else after its own growing one.

@@ -94,6 +94,8 @@ pub struct Service<'a> {
     needs_reconciling: bool,
     /// When the service last looked for missing files.
     files_checked: Instant,
+    /// The membership version under which the vouchers of the stored sets were checked.
+    links_at_reading: u64,
     /// Counts queries, which go to each voter in turn.
     turn: usize,
     /// The nodes that did not answer in time.
@@ -133,6 +135,7 @@ impl<'a> Service<'a> {
             needs_reconciling: true,
             files_checked: Instant::now(),
             turn: 0,
+            links_at_reading: 0,
             silent_since: RefCell::default(),
         };
         service.read_dealings()?;

@@ -22,6 +22,8 @@ impl Service<'_> {
     /// Prunes old state, and then the sets that a verified one has superseded.
     pub(super) async fn prune(&mut self, custody: &Custody) -> Result<(), Error> {
         let mut removed = self.prune_state()?;
+        // That chain restores all keys only with all its sets.
+        let keeps_unvouched = self.needs_unvouched_chain();
         // A single set has nothing to supersede it.
         let several: Vec<VersionId> =
             self.stored.iter().filter(|(_, sets)| sets.len() > 1).map(|(id, _)| *id).collect();
@@ -31,7 +33,8 @@ impl Service<'_> {
                 self.client.without_fallback().query_majority("list of dealings", request).await?;
             for (id, recorded) in batch.iter().zip(recorded) {
                 let superseded = self.superseded(id, &recorded, custody.digest());
-                removed += self.remove_sets(id, |set| superseded.contains(&set.report.digest))?;
+                let is_kept = |set: &StoredSet| keeps_unvouched && !set.is_vouched;
+                removed += self.remove_sets(id, |set| superseded.contains(&set.report.digest) && !is_kept(set))?;
             }
         }
         if removed > 0 {
@@ -50,7 +53,7 @@ impl Service<'_> {
         let mut oldest_needed = None;
         for (position, path) in paths.iter().enumerate().filter(|(_, path)| path.is_full) {
             let Ok(Ok(full)) = folder::read::<StateFile>(&path.path).map(Chain::new) else { continue };
-            if full.origin.time_ms > horizon_ms {
+            if full.origin.time_ms > horizon_ms || (full.assurance().is_vouched() && self.needs_unvouched_chain()) {
                 break;
             }
             if full.origin.cluster == self.client.trust().cluster() {
@@ -66,6 +69,15 @@ impl Service<'_> {
             }
         }
         Ok(removed)
+    }
+
+    /// Whether a version has only sets from before the switch to strictness, which only a chain from before it restores.
+    fn needs_unvouched_chain(&self) -> bool {
+        let is_unvouched = |sets: &Vec<StoredSet>| !sets.is_empty() && sets.iter().all(|set| !set.is_vouched);
+        let is_needed = |(key, number): &VersionId| {
+            self.is_live(key, *number) && self.keys.get(key).is_some_and(|key| key.included_from_ms.is_some())
+        };
+        self.client.trust().is_strict() && self.stored.iter().any(|(id, sets)| is_needed(id) && is_unvouched(sets))
     }
 
     /// The sets of a version that add nothing to one which is in this folder and verified by the present custodians.

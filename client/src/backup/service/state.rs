@@ -11,6 +11,8 @@ use symbolon_protocol::identity::{PublicKey, Signature};
 use symbolon_protocol::internal::backup::{
     Additions, Changes, Format, Increment, IncrementManifest, KeyEntry, StateFile,
 };
+use symbolon_protocol::internal::strict::{Votes, Vouchers, chain_vouchers};
+use symbolon_protocol::membership::Followed;
 use symbolon_protocol::request::{Command, ServiceCommand};
 
 use super::{KnownKey, Service};
@@ -45,6 +47,8 @@ pub(super) struct Cursor {
     next_part: Instant,
     /// Whether every file has the additions of state version 4.
     has_additions: bool,
+    /// In a strict cluster, the vouchers of its links, which later parts need not repeat.
+    link_vouchers: Option<Vouchers>,
 }
 
 struct IncrementRequest {
@@ -72,6 +76,10 @@ impl Attestable for IncrementRequest {
     fn is_signed(manifest: &IncrementManifest, voter: &PublicKey, signature: &Signature) -> bool {
         manifest.is_signed_by(voter, signature)
     }
+}
+
+fn vouchers_if_strict(followed: &Followed) -> Option<Vouchers> {
+    followed.voucher_scope().map(|_| chain_vouchers(followed))
 }
 
 impl Service<'_> {
@@ -116,6 +124,7 @@ impl Service<'_> {
             is_broken: false,
             next_part: Instant::now(),
             has_additions: chain.state.additions.is_some(),
+            link_vouchers: vouchers_if_strict(&chain.followed),
         };
         Ok(Some((cursor, chain.state)))
     }
@@ -182,15 +191,20 @@ impl Service<'_> {
         let format = self.client.backup_format().await?.max(if had_additions { Format::Second } else { Format::First });
         // A part of the third format can follow one of the second, because it adds only to the rules.
         since = since.filter(|_| had_additions == (format != Format::First));
+        let earlier = self.cursor.as_ref().and_then(|cursor| cursor.link_vouchers.clone());
+        since = since.filter(|_| earlier.is_some() == self.client.trust().is_strict());
+        let earlier = earlier.filter(|_| since.is_some()).unwrap_or_default();
         let down = self.unreachable(session).await;
         let voters = Voters { backup: session, at_least: opened_at.max(self.index()), down: &down };
-        let (increment, manifest, signatures) =
+        let (increment, manifest, Votes { signatures, mut vouchers, .. }) =
             self.client.attested(&IncrementRequest { session, since, format }, &voters).await?;
         if since.is_some() && self.poll(session).await? == Changes::Unreported {
             self.forget_chain();
             return Err(Error::new(ErrorCode::WrongState, "the cluster no longer knows of the service's last report"));
         }
-        let file = StateFile { lineage: self.client.lineage(), manifest, signatures, increment };
+        let (lineage, of_links) = self.client.lineage();
+        vouchers.merge(&of_links.iter().filter(|one| !earlier.iter().any(|known| known == *one)).collect());
+        let file = StateFile { lineage, manifest, signatures, increment, vouchers };
         // Opening a session counts as a change of the rules, so its first file names its custodians.
         let named = file.increment.rules.as_ref().and_then(|rules| rules.snapshot.custody.clone());
         let Some(custody) = named.or(known) else {
@@ -198,12 +212,14 @@ impl Service<'_> {
             return Err(Error::new(ErrorCode::Internal, "the state names no custodians"));
         };
         if file.manifest.origin.index > self.index() {
-            self.store(&file)?;
+            self.store(&file, &earlier)?;
         }
         let before = self.custody.replace((session, custody.clone())).map(|(_, before)| before);
-        if since.is_none() || before.as_ref() != Some(&custody) {
+        // The vouchers of a set may need links that this client has only just fetched.
+        let has_new_links = self.client.trust().is_strict() && self.links_at_reading < self.client.members().version;
+        if since.is_none() || before.as_ref() != Some(&custody) || has_new_links {
             // Every full snapshot checks the folder for damage. At the start, that has just been done.
-            let checked = if before.is_some() { self.read_dealings() } else { Ok(()) };
+            let checked = if before.is_some() || has_new_links { self.read_dealings() } else { Ok(()) };
             self.unreported = Vec::new();
             self.needs_reconciling = true;
             self.keys.keys().copied().collect::<Vec<_>>().iter().for_each(|id| self.plan(id, custody.digest()));
@@ -230,8 +246,12 @@ impl Service<'_> {
         }
     }
 
-    fn store(&mut self, file: &StateFile) -> Result<(), Error> {
-        file.verify()?;
+    fn store(&mut self, file: &StateFile, earlier: &Vouchers) -> Result<(), Error> {
+        let link_vouchers = vouchers_if_strict(&file.verify(earlier)?);
+        let is_of_chain = |cursor: &Cursor| cursor.link_vouchers.is_some() == link_vouchers.is_some();
+        if file.manifest.since.is_some() && !self.cursor.as_ref().is_some_and(is_of_chain) {
+            return Err(Error::new(ErrorCode::WrongState, "the cluster has just become strict"));
+        }
         self.check_same_history(&file.increment)?;
         if file.manifest.since.is_none() {
             self.set_strays_aside(file.manifest.origin.index)?;
@@ -268,6 +288,7 @@ impl Service<'_> {
             is_broken: false,
             next_part,
             has_additions,
+            link_vouchers,
         });
         file.increment.keys.iter().for_each(|(id, entry)| self.remember(*id, entry));
         Ok(())
@@ -277,7 +298,7 @@ impl Service<'_> {
     /// may be the only record of later keys, so it stops the service instead.
     fn set_strays_aside(&self, index: u64) -> Result<(), Error> {
         for stray in self.folder.state_paths()?.iter().filter(|state| state.index > index) {
-            match stray.read_verified(self.client.trust().cluster()) {
+            match stray.read_verified(self.client.trust().cluster(), &self.client.lineage().1) {
                 Ok(_) => {
                     let message = format!("{} is later than the cluster's entry {index}", stray.path.display());
                     return Err(self.folder.close_after_rollback(message));

@@ -72,6 +72,8 @@ fn checked(given: &Connection) -> Result<Connection, Error> {
     let mut connection = Connection::default();
     connection.endpoints = given.load()?.endpoints;
     connection.require_majority = given.require_majority;
+    given.trust()?;
+    connection.strict_pin.clone_from(&given.strict_pin);
     connection.genesis = Some(absolute(given.genesis_path()?)?);
     connection.identity = Some(absolute(given.identity_path()?)?);
     connection.second_factor = given.second_factor.clone().map(absolute).transpose()?;

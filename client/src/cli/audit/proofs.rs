@@ -112,6 +112,9 @@ pub(crate) struct Verify {
     /// Check every node's entire store and compare the nodes
     #[arg(long)]
     pub(super) cluster: bool,
+    /// Also require that a majority of the voters of the configured strict cluster vouches for each file
+    #[arg(long, conflicts_with = "cluster")]
+    strict: bool,
 }
 
 pub(crate) async fn verify(context: &Context, args: Verify) -> Done {
@@ -125,6 +128,9 @@ pub(crate) async fn verify(context: &Context, args: Verify) -> Done {
         let text = read_audit_file(path).map_err(files::refused(ErrorCode::InvalidArgument, path))?;
         verifier.take(&text).map_err(named)?;
         has_export |= is_export(&text);
+    }
+    if args.strict {
+        check_vouched(context, &verifier).await?;
     }
     let history = verifier.history()?;
     let entry = |(index, proven): (&u64, &Proven)| json::ProvedEntry::new(*index, record(&proven.shown));
@@ -159,6 +165,23 @@ pub(crate) async fn verify(context: &Context, args: Verify) -> Done {
     let sizes = sizes.join(", ");
     context.out.line(&format!("{count} entries are in the history{range}; checkpoints of size {sizes}"))?;
     history.continued.iter().try_for_each(|(old, new)| context.out.line(&format!("size {new} continues size {old}")))
+}
+
+/// Checks the voters' vouchers under the members that this machine knows, or else those that the cluster proves.
+async fn check_vouched(context: &Context, verifier: &Verifier) -> Done {
+    if verifier.is_vouched(&context.trust()?.followed()) {
+        return Ok(());
+    }
+    if let Ok(client) = context.client(DEADLINE).await
+        && client.list_members().await.is_ok()
+        && verifier.is_vouched(&client.trust().followed())
+    {
+        return Ok(());
+    }
+    let error = Error::new(ErrorCode::VerificationFailed, "a file has no valid vouchers from a majority of the voters");
+    Err(error
+        .with_hint("only files that a strict cluster has written have them; check --genesis and --strict-pin")
+        .into())
 }
 
 fn record(shown: &Shown) -> Option<&Record> {

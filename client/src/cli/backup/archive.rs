@@ -6,10 +6,12 @@ use symbolon_client::Error;
 use symbolon_files::{identity, input};
 use symbolon_protocol::backup::BackupFile;
 use symbolon_protocol::backup::archive::VerifiedArchive;
+use symbolon_protocol::backup::custodian::Custodian;
 use symbolon_protocol::backup::file::{File, LARGE_BYTES, SMALL_BYTES};
 use symbolon_protocol::error::{ErrorCode, Refusal};
-use symbolon_protocol::id::ClusterId;
+use symbolon_protocol::id::{ClusterId, Digest};
 use symbolon_protocol::identity::Identity;
+use symbolon_protocol::internal::strict::{Assurance, Pin, committing_identity};
 
 use crate::cli::common::context::Context;
 use crate::cli::common::files;
@@ -57,6 +59,38 @@ pub(super) fn custodian_key(path: &Path) -> Done<Identity> {
         let other = || Error::new(ErrorCode::LocalFile, error.message.clone()).with_hint(hint);
         symbolon_client::keyfile::explain_form(path).unwrap_or_else(other).into()
     })
+}
+
+/// The identity under which a backup knows the custodian with this key: the committing one of its seed, if that is listed.
+pub(super) fn as_listed(key: Identity, custodians: &[Custodian]) -> Identity {
+    let committing = committing_identity(key.expose_seed());
+    if custodians.iter().any(|known| known.identity == committing.public()) { committing } else { key }
+}
+
+/// The warning for a dealer whose handover a strict cluster will not take by itself.
+pub(super) fn needs_digest(state: &Digest) -> String {
+    format!(
+        "this handover has no vouchers: if you trust your copy of the backup, tell the administrators its state digest, {state}"
+    )
+}
+
+/// The option that names the switch of a backup's cluster.
+#[derive(Debug, Clone, Copy, clap::Args)]
+pub(crate) struct BackupPin {
+    /// Pin of the backup's cluster, if that has switched to strictness, obtained from its administrators
+    #[arg(long, value_name = "PIN")]
+    pub(super) backup_pin: Option<Pin>,
+}
+
+impl BackupPin {
+    pub(super) fn check(self, path: &Path, assurance: Assurance) -> Done {
+        assurance.check_pin(self.backup_pin).map_err(|refusal| {
+            let error = Error::new(refusal.code, format!("{}: {}", path.display(), refusal.message));
+            error
+                .with_hint("--backup-pin takes the pin that `symbolon cluster strict status` showed in that cluster")
+                .into()
+        })
+    }
 }
 
 /// The failure of a check of a backup file.

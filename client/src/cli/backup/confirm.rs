@@ -8,6 +8,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use symbolon_client::{Client, Error};
 use symbolon_protocol::backup::archive::Receipt;
 use symbolon_protocol::internal::backup::Receipts;
+use symbolon_protocol::internal::strict::{Vouched, Vouchers};
 
 use super::archive::load;
 use super::json;
@@ -18,8 +19,8 @@ use crate::cli::common::out::{Done, first_of};
 const PARALLEL: usize = 8;
 
 enum AnyReceipt {
-    OfFile(Receipt),
-    OfFolder(Receipts),
+    OfFile(Receipt, Vouchers),
+    OfFolder(Receipts, Vouchers),
 }
 
 impl AnyReceipt {
@@ -27,14 +28,20 @@ impl AnyReceipt {
         const OF_FOLDER: &[u8] = b"symbolon backup folder receipt ";
         let mut start = [0; OF_FOLDER.len()];
         let is_read = path.is_file() && File::open(path).and_then(|mut file| file.read_exact(&mut start)).is_ok();
-        if is_read && start == OF_FOLDER { load(path).map(Self::OfFolder) } else { load(path).map(Self::OfFile) }
+        if is_read && start == OF_FOLDER {
+            let (receipts, vouchers) = load::<Vouched<Receipts>>(path)?.into_parts();
+            return Ok(Self::OfFolder(receipts, vouchers));
+        }
+        let (receipt, vouchers) = load::<Vouched<Receipt>>(path)?.into_parts();
+        Ok(Self::OfFile(receipt, vouchers))
     }
 
     async fn record(&self, client: &Client) -> Result<(), Error> {
         match self {
-            Self::OfFile(receipt) => client.confirm_backup(receipt.clone()).await,
-            Self::OfFolder(receipts) => {
-                let batches = stream::iter(&receipts.batches).map(|batch| client.confirm_dealings(batch.clone()));
+            Self::OfFile(receipt, vouchers) => client.confirm_vouched(receipt.clone(), vouchers).await,
+            Self::OfFolder(receipts, vouchers) => {
+                let batches =
+                    stream::iter(&receipts.batches).map(|batch| client.confirm_dealings(batch.clone(), vouchers));
                 batches.buffer_unordered(PARALLEL).try_collect().await
             }
         }
@@ -50,12 +57,13 @@ pub(super) async fn confirm(context: &Context, paths: &[PathBuf]) -> Done {
             return Err(error.into());
         }
     }
-    let has_folder = receipts.iter().any(|receipt| matches!(receipt, AnyReceipt::OfFolder(_)));
+    let has_folder = receipts.iter().any(|receipt| matches!(receipt, AnyReceipt::OfFolder(..)));
     let status = client.backup_status(if has_folder { usize::MAX } else { 0 }).await.ok();
     if status.is_none() {
         context.out.warn("the receipts are recorded, but could not be read back: run `symbolon backup status`");
     }
-    let is_named = |id| receipts.iter().any(|one| matches!(one, AnyReceipt::OfFile(one) if one.manifest.backup == id));
+    let is_named =
+        |id| receipts.iter().any(|one| matches!(one, AnyReceipt::OfFile(one, _) if one.manifest.backup == id));
     let backups = status.iter().flat_map(|status| &status.overview.backups).filter(|backup| is_named(backup.id));
     let unverified = |status| {
         let keys = json::Status::new(status).keys.into_iter();

@@ -1,6 +1,6 @@
 //! `symbolon custodian`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Subcommand;
@@ -10,13 +10,15 @@ use symbolon_files::secret::SecretFile;
 use symbolon_files::{identity, output};
 use symbolon_protocol::backup::custodian::Custodian;
 use symbolon_protocol::backup::file::File as _;
+use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::identity::Identity;
+use symbolon_protocol::internal::strict::{CommittingKey, Opening, Vouched, committing_identity};
 
 use super::archive::{custodian_key, load};
 use super::json;
 use crate::cli::access::approvers;
 use crate::cli::common::context::{Context, DEADLINE};
-use crate::cli::common::out::{Done, usage};
+use crate::cli::common::out::{Done, fail, usage};
 use crate::cli::common::parse;
 
 #[derive(Debug, Subcommand)]
@@ -61,6 +63,10 @@ pub(crate) struct New {
     /// Use the existing --key, such as an OpenSSH Ed25519 key with a passphrase, instead of creating one
     #[arg(long, requires = "key")]
     existing: bool,
+    /// Make the public file for a strict cluster; the default if the configured one is. An existing key still opens
+    /// earlier backups
+    #[arg(long)]
+    strict: bool,
     /// Public file to create, for the administrator [default: NAME.custodian]
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
@@ -69,11 +75,13 @@ pub(crate) struct New {
 pub(crate) async fn run(context: &Context, command: Command) -> Done {
     match command {
         Command::New(args) => new(context, args),
-        Command::Show { file } => show(context, &load(&file)?),
+        Command::Show { file } => show(context, &load_public(&file)?.value),
         Command::Set { threshold, delay, files } => {
-            let custodians: Vec<Custodian> = files.iter().map(|file| load(file)).collect::<Done<_>>()?;
+            let files: Vec<PublicFile> = files.iter().map(|file| load_public(file)).collect::<Done<_>>()?;
+            let openings = Vec::from_iter(files.iter().filter_map(|file| file.proof.clone()));
+            let custodians = Vec::from_iter(files.into_iter().map(|file| file.value));
             let client = context.client(DEADLINE).await?;
-            client.set_custodians(threshold, &custodians, delay).await?;
+            client.set_committing_custodians(threshold, &custodians, &openings, delay).await?;
             if delay < Duration::from_secs(3_600) {
                 context.out.warn("with so short a delay, nobody can cancel a hostile change of custodians in time");
             }
@@ -92,7 +100,18 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
     }
 }
 
-fn new(context: &Context, New { name, key, existing, out }: New) -> Done {
+/// A custodian's public file. For a strict cluster it has the opening of the custodian's identity.
+pub(crate) type PublicFile = Vouched<Custodian, Opening>;
+
+pub(crate) fn load_public(path: &Path) -> Done<PublicFile> {
+    let file: PublicFile = load(path)?;
+    if file.proof.as_ref().is_some_and(|opening| !opening.opens(&file.value.identity)) {
+        return fail(ErrorCode::VerificationFailed, format!("{} has the ML-DSA key of somebody else", path.display()));
+    }
+    Ok(file)
+}
+
+fn new(context: &Context, New { name, key, existing, strict, out }: New) -> Done {
     let named = |extension: &str| PathBuf::from(format!("{}.{extension}", name.as_str().replace('/', "-")));
     let key_path = key.map_or_else(|| named("key"), |file| file.expose().to_owned());
     let public_path = out.unwrap_or_else(|| named("custodian"));
@@ -107,8 +126,12 @@ fn new(context: &Context, New { name, key, existing, out }: New) -> Done {
         return usage("the private key and the public file need a file each", "choose two paths with --key and --out");
     }
     let key = if existing { custodian_key(&key_path)? } else { Identity::generate(&mut OsRng) };
-    let custodian = Custodian::new(name, &key);
-    let public = output::create_new(&public_path, 0o644, &custodian.to_file());
+    let key = if strict || context.strictness().is_strict() { committing_identity(key.expose_seed()) } else { key };
+    let file = PublicFile {
+        value: Custodian::new(name, &key),
+        proof: CommittingKey::of(&key).map(|key| key.opening().clone()),
+    };
+    let public = output::create_new(&public_path, 0o644, &file.to_file());
     public.map_err(|error| Error::file("create", &public_path, &error))?;
     if !existing && let Err(error) = identity::create(&key_path, key.expose_seed()) {
         // Nobody must be able to back up to a key that does not exist.
@@ -120,7 +143,7 @@ fn new(context: &Context, New { name, key, existing, out }: New) -> Done {
     context
         .out
         .note(&format!("keep {private} offline; give {public} to an administrator, and compare its fingerprint"));
-    show(context, &custodian)
+    show(context, &file.value)
 }
 
 fn show(context: &Context, custodian: &Custodian) -> Done {

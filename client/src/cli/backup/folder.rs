@@ -16,12 +16,13 @@ use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::{ClusterId, KeyVersion, NodeId};
 use symbolon_protocol::identity::Identity;
 use symbolon_protocol::internal::backup::{
-    Chain, CustodianKey, Dealer, Dealings, Dealt, HandoverWriter, INDEX_BYTES, LaterChanges, Seat, StateFile,
-    handover_header,
+    Chain, CustodianKey, Dealer, Dealings, DealingsFile, Dealt, HandoverWriter, INDEX_BYTES, LaterChanges, Seat,
+    StateFile, handover_header,
 };
-use symbolon_protocol::membership::Followed;
+use symbolon_protocol::internal::strict::{Assurance, Strictness, Vouched, Vouchers, chain_vouchers};
 use symbolon_protocol::suite::KeySuite;
 
+use super::archive::{as_listed, needs_digest};
 use super::json;
 use crate::cli::common::context::Context;
 use crate::cli::common::meter::Meter;
@@ -37,7 +38,6 @@ pub(super) struct Opened<'a> {
     chain: Chain,
     /// Whether the user chose the entry.
     is_chosen: bool,
-    followed: Followed,
     /// The files of dealings that are damaged, or that a holder dealt wrongly.
     faults: Vec<String>,
     culprits: BTreeSet<String>,
@@ -53,14 +53,17 @@ impl<'a> Opened<'a> {
     ) -> Done<Self> {
         let folder = Folder::open(path)?;
         let chain = folder.chain(as_of.unwrap_or(u64::MAX), inspect)?;
-        let followed = chain.lineage.follow()?;
         let faults = Vec::new();
         let culprits = BTreeSet::new();
-        Ok(Self { context, folder, chain, is_chosen: as_of.is_some(), followed, faults, culprits })
+        Ok(Self { context, folder, chain, is_chosen: as_of.is_some(), faults, culprits })
     }
 
     pub(super) const fn cluster(&self) -> ClusterId {
         self.chain.origin.cluster
+    }
+
+    pub(super) fn assurance(&self) -> Assurance {
+        self.chain.assurance()
     }
 
     /// The files with dealings of the versions that are not destroyed.
@@ -76,8 +79,8 @@ impl<'a> Opened<'a> {
     /// The first line of a handover, which only RSA versions can change. Dealing reports the files that cannot be read.
     fn handover_header(&self) -> Done<&'static [u8]> {
         let rsa = self.live_paths()?.into_iter().filter(|((key, _), _)| key.suite() == KeySuite::Rsa);
-        let dealings = rsa.filter_map(|(_, path)| folder::read::<Dealings>(&path).ok());
-        Ok(handover_header(dealings.map(|dealings| dealings.part.certificate.core)))
+        let dealings = rsa.filter_map(|(_, path)| folder::read::<DealingsFile>(&path).ok());
+        Ok(handover_header(dealings.map(|file| file.value.part.certificate.core)))
     }
 
     /// Visits the valid dealings of every version that is not destroyed. `visit` returns the dealers that it blames.
@@ -86,15 +89,21 @@ impl<'a> Opened<'a> {
         let meter = Meter::new(self.context);
         let mut count = meter.counter(step, paths.len());
         for (_, path) in paths {
-            let verify = |dealings: Dealings| {
-                dealings.verify(&self.followed, &self.chain.state).map_err(|refusal| in_file(&path, refusal))?;
-                Ok(dealings)
+            let verify = |file: DealingsFile| {
+                // A set from before the switch. Its version counts as missing until the service has dealt it again.
+                if file.proof.is_none() && matches!(self.assurance(), Assurance::Switch(_)) {
+                    return Ok(None);
+                }
+                file.verify(&self.chain.followed, &self.chain.state).map_err(|refusal| in_file(&path, refusal))?;
+                Ok(Some(file.value))
             };
             match folder::read(&path).and_then(verify) {
-                Ok(dealings) => {
+                Ok(None) => {}
+                Ok(Some(dealings)) => {
                     let core = &dealings.part.certificate.core;
                     for dealer in visit(&dealings)? {
                         let name = self
+                            .chain
                             .followed
                             .member(dealer)
                             .map_or_else(|| dealer.to_string(), |member| member.name.to_string());
@@ -136,8 +145,9 @@ impl<'a> Opened<'a> {
     }
 
     /// Verifies every public value, and with a key also that custodian's subshares.
-    pub(super) fn verify(mut self, key: Option<&Identity>, receipt: Option<Output>) -> Done {
-        let key = key.map(CustodianKey::new);
+    pub(super) fn verify(mut self, key: Option<Identity>, receipt: Option<Output>) -> Done {
+        let identity = key.map(|key| as_listed(key, self.chain.custodians()));
+        let key = identity.as_ref().map(CustodianKey::new);
         let custody = self.chain.custody().cloned();
         let seat = key
             .as_ref()
@@ -160,7 +170,7 @@ impl<'a> Opened<'a> {
             Ok(bad)
         })?;
         if let Some(((key, seat), out)) = custodian.as_ref().zip(receipt.as_ref()) {
-            out.write(&key.receipts(self.cluster(), seat, &valid).to_file())?;
+            out.write(&key.receipts(self.cluster(), seat, &valid)?.to_file())?;
         }
         let fulls = self.folder.state_paths()?.into_iter().filter(|path| path.is_full).map(|path| path.index);
         let name = custodian.map(|(_, seat)| seat.name.to_string());
@@ -184,6 +194,7 @@ impl<'a> Opened<'a> {
         }
         out.line(&folder.summary())?;
         out.line(&format!("cluster {} {}, entry {}", folder.cluster_name, folder.cluster, folder.index))?;
+        out.line(&folder.basis.summary())?;
         out.line(&format!("full snapshots at the entries {}", first_of(folder.full_snapshots.iter().rev())))?;
         for (versions, what) in [(&folder.degraded, "degraded"), (&folder.not_included, "not included")] {
             if !versions.is_empty() {
@@ -206,16 +217,18 @@ impl<'a> Opened<'a> {
     /// Writes a custodian's handover. `files` are those of the state.
     pub(super) fn deal(
         mut self,
-        (invitation, fingerprint): (&Invitation, &ClusterId),
-        (identity, without): (&Identity, &[Name]),
+        (invitation, fingerprint): (&Vouched<Invitation>, &ClusterId),
+        (identity, without): (Identity, &[Name]),
         files: Vec<StateFile>,
         out: &Output,
     ) -> Done {
         let accepted = invitation.accept(fingerprint, &self.cluster());
         let accepted =
             accepted.map_err(|refusal| Error::from(refusal).with_hint("ask the new cluster's administrators"))?;
+        accepted.check_source(self.assurance())?;
+        let identity = &as_listed(identity, self.chain.custodians());
         let key = CustodianKey::new(identity);
-        let without = folder::node_ids(&self.followed, without)?;
+        let without = folder::node_ids(&self.chain.followed, without)?;
         let mut file = out.open()?;
         let mut writer = HandoverWriter::default();
         let mut seat = None::<Seat>;
@@ -242,15 +255,20 @@ impl<'a> Opened<'a> {
             json::Dealt { custodian: name.to_string(), versions: writer.versions(), cluster: fingerprint.to_string() };
         let later = self.later_state()?;
         let changes = later.as_ref().map(|later| later.changes.clone());
+        let is_listed = self.chain.custodians().iter().any(|known| known.identity == identity.public());
+        if Strictness::of(&invitation.value.genesis).is_strict() && !(is_listed && self.assurance().is_vouched()) {
+            self.context.out.warn(&needs_digest(&self.chain.state_digest()));
+        }
         let dealer = Dealer::Custodian { name, identity: identity.public(), files, later: changes };
-        let index = writer.finish(&accepted, dealer, identity);
+        let links = later.as_ref().map(|later| later.link_vouchers.clone()).unwrap_or_default();
+        let index = writer.finish(&accepted, dealer, identity, links)?;
         if index.len() as u64 > INDEX_BYTES {
             let message = format!("the state and its later revocations exceed {} MiB", INDEX_BYTES >> 20);
             return Err(Error::new(ErrorCode::TooLarge, message).with_hint("choose a later entry").into());
         }
         write(&index)?;
         file.commit().map_err(|error| out.failed(&error))?;
-        show_dealt(self.context, &document, invitation, &out.path)?;
+        show_dealt(self.context, &document, &invitation.value, &out.path)?;
         let Origin { index, time_ms, .. } = self.chain.origin;
         self.context.out.note(&format!("the state is that of entry {index}, {}", parse::rfc3339(time_ms)));
         if let Some(later) = later {
@@ -260,6 +278,11 @@ impl<'a> Opened<'a> {
         let missing = json::Folder::new(&self.chain, Vec::new(), (&dealt, &dealt), None).missing;
         if !missing.is_empty() {
             self.context.out.warn(&format!("the folder has too few dealings of {}", first_of(missing.iter())));
+            if matches!(self.assurance(), Assurance::Switch(_)) {
+                self.context
+                    .out
+                    .note("dealings from before the cluster became strict need --as-of with an entry before that, and no --backup-pin");
+            }
         }
         self.check_faults("the handover has everything else", "have every custodian deal again with")
     }
@@ -270,11 +293,19 @@ impl<'a> Opened<'a> {
             return Ok(None);
         }
         let Chain { origin, state, .. } = &self.chain;
-        let mut later = LaterState::default();
+        let mut later = LaterState { link_vouchers: chain_vouchers(&self.chain.followed), ..LaterState::default() };
         let mut end = origin.index;
         for path in self.folder.state_paths()?.iter().filter(|path| path.index > origin.index) {
-            let file = match path.read_verified(origin.cluster) {
-                Ok(file) => file,
+            let file = match path.read_verified(origin.cluster, &later.link_vouchers) {
+                Ok((file, followed)) if self.assurance().admits_later(Assurance::of(&followed)) => {
+                    later.link_vouchers.merge(&chain_vouchers(&followed));
+                    file
+                }
+                Ok(_) => {
+                    self.context.out.warn(&format!("{} is not of this strict cluster", path.path.display()));
+                    later.changes.is_incomplete = true;
+                    continue;
+                }
                 Err(error) => {
                     self.context.out.warn(error.message());
                     later.changes.is_incomplete = true;
@@ -306,6 +337,8 @@ impl<'a> Opened<'a> {
 #[derive(Default)]
 struct LaterState {
     changes: LaterChanges,
+    /// The vouchers of the links in those files.
+    link_vouchers: Vouchers,
     versions: BTreeSet<(Name, KeyVersion)>,
     secrets: BTreeSet<SecretPath>,
 }

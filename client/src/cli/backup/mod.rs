@@ -19,9 +19,7 @@ mod verify;
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use symbolon_client::Error;
 use symbolon_client::Name;
-use symbolon_protocol::error::ErrorCode;
 
 use self::create::{Create, create};
 use self::folder::Opened;
@@ -91,14 +89,6 @@ pub(crate) enum Command {
 }
 
 pub(crate) async fn run(context: &Context, command: Command) -> Done {
-    if matches!(command, Command::Run(_) | Command::Create(_) | Command::Include { .. })
-        && context.strictness().is_strict()
-    {
-        let error = Error::new(ErrorCode::Unsupported, "a strict cluster has no backups");
-        return Err(error
-            .with_hint("keep keys that must survive the loss of a cluster in one that is not strict")
-            .into());
-    }
     match command {
         Command::Run(args) => run::run(context, args).await,
         Command::Create(args) => create(context, args).await,

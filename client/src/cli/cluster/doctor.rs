@@ -7,7 +7,6 @@ mod shutting_out;
 use std::collections::BTreeSet;
 
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::internal::strict::Strictness;
 use symbolon_protocol::state::view::Level;
 
 use super::json;
@@ -55,7 +54,7 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
         document.production.iter().try_for_each(|production| out.line(&production.summary()))?;
     }
     if args.production {
-        let summary = broken_curve_summary(Strictness::of(client.trust().genesis()));
+        let summary = broken_curve_summary(client.trust().strictness());
         out.note(&format!("{summary}; `symbolon report algorithms` goes through the keys"));
         out.note(NOT_CHECKED);
     }

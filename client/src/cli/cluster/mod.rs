@@ -1,6 +1,6 @@
 //! The cluster commands: `status`, `doctor`, `member`, `cluster`, `blame` and `bench`.
 //!
-//! `symbolon cluster` is defined here. Its subcommands are in [`settings`], [`upgrade`] and [`set_time`].
+//! `symbolon cluster` is defined here. Its subcommands are in [`settings`], [`upgrade`], [`strict`] and [`set_time`].
 
 pub(super) mod bench;
 pub(super) mod blame;
@@ -10,6 +10,7 @@ pub(super) mod member;
 mod set_time;
 mod settings;
 pub(super) mod status;
+mod strict;
 mod upgrade;
 
 use clap::Subcommand;
@@ -27,6 +28,9 @@ pub(crate) enum Command {
     Settings(settings::Args),
     /// Upgrade irreversibly to the next state version; every member must run a release that supports it
     Upgrade(Args),
+    /// Make the cluster strict, so that it outlasts 256-bit curves
+    #[command(subcommand)]
+    Strict(strict::Command),
     /// Set the cluster's time to this machine's clock
     ///
     /// Use it to confirm a clock jump or a long downtime, or to correct a state time that is in the future.
@@ -42,6 +46,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
     match command {
         Command::Settings(args) => settings::run(context, args).await,
         Command::Upgrade(args) => run_upgrade(context, args).await,
+        Command::Strict(command) => strict::run(context, command).await,
         Command::SetTime(args) => set_time::run(context, &args).await,
         Command::Ca => print_ca(context).await,
     }

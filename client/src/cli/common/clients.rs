@@ -6,7 +6,7 @@ use symbolon_client::{Client, DataRole, Error};
 use symbolon_files::public_key::split_opening;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::identity::PublicKey;
-use symbolon_protocol::internal::strict::{Strictness, is_opening_of};
+use symbolon_protocol::internal::strict::{Opening, opening_of};
 use symbolon_protocol::request::{Grant, Role};
 use symbolon_protocol::state::records::ClientRecord;
 
@@ -47,8 +47,8 @@ pub(crate) fn read_public_key<K>(text: &str, parse: impl FnOnce(&[u8]) -> Result
 /// The public key of an identity, as a user gave it.
 pub(crate) struct GivenKey {
     pub(crate) key: PublicKey,
-    /// Whether it came with the proof that it commits to an ML-DSA key.
-    has_opening: bool,
+    /// The proof that it commits to an ML-DSA key, if it came with one.
+    pub(crate) opening: Option<Opening>,
 }
 
 impl GivenKey {
@@ -62,15 +62,14 @@ impl GivenKey {
 
     /// A key that was parsed from these bytes.
     pub(crate) fn within(key: PublicKey, bytes: &[u8]) -> Self {
-        let has_opening =
-            split_opening(&String::from_utf8_lossy(bytes)).1.is_some_and(|text| is_opening_of(text, &key));
-        Self { key, has_opening }
+        let opening = split_opening(&String::from_utf8_lossy(bytes)).1.and_then(|text| opening_of(text, &key));
+        Self { key, opening }
     }
 
     /// In a strict cluster, refuses a key that may commit to no ML-DSA key. It could never act, and so could lock its
     /// client out.
     pub(crate) fn check_committing(&self, client: &Client) -> Done {
-        if self.has_opening || !Strictness::of(client.trust().genesis()).is_strict() {
+        if self.opening.is_some() || !client.trust().strictness().is_strict() {
             return Ok(());
         }
         let message = "this cluster is strict, and the public key alone does not show that it commits to an ML-DSA key";

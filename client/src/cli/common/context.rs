@@ -8,6 +8,7 @@ use std::time::Duration;
 use symbolon_client::connection::{Connection, ConnectionArgs};
 use symbolon_client::encryption::EncryptionContext;
 use symbolon_client::profiles::Profiles;
+use symbolon_client::trust::Trust;
 use symbolon_client::{Client, Error, Name, UNCONFIRMED, UNJUSTIFIED, WAITING, load_genesis, roster};
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::error::{ErrorCode, Refusal};
@@ -152,9 +153,14 @@ impl Context {
         Ok(load_genesis(&self.connection()?.genesis_path()?)?)
     }
 
+    /// What this machine knows of the configured cluster without asking it.
+    pub(crate) fn trust(&self) -> Done<Trust> {
+        Ok(self.connection()?.trust()?)
+    }
+
     /// The strictness of the configured cluster; off if there is none.
     pub(crate) fn strictness(&self) -> Strictness {
-        self.genesis().map(|genesis| Strictness::of(&genesis)).unwrap_or_default()
+        self.trust().map(|trust| trust.strictness()).unwrap_or_default()
     }
 
     /// Whether a flag or variable names the genesis file, and not a profile.

@@ -100,8 +100,8 @@ pub(crate) fn check_post_quantum(purpose: KeyPurpose) -> Done {
 pub(crate) const fn broken_curve_summary(strictness: Strictness) -> &'static str {
     match strictness {
         Strictness::Off => {
-            "whoever breaks 256-bit curves can become an administrator of this cluster. Keys that must outlast the \
-             curve belong in a new cluster from `symbolond genesis --strict`, which is a preview"
+            "whoever breaks 256-bit curves can become an administrator of this cluster. `symbolon cluster strict \
+             status` lists the steps that prevent it"
         }
         Strictness::Strict => {
             "whoever breaks 256-bit curves cannot change this cluster, since it is strict. Keys on a curve still fall"

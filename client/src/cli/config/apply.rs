@@ -230,9 +230,9 @@ async fn take(context: &Context, client: &Client, work: &Work, waiting: &[Propos
             enforced(&context.out, client, enforcement.as_ref())
         }
         Work::MoveSeats(record) => Ok(client.move_seats(record).await?),
-        Work::SetCustodians { custody, custodians } => {
+        Work::SetCustodians { custody, custodians, openings } => {
             let delay = Duration::from_millis(custody.delay_ms);
-            Ok(client.set_custodians(custody.threshold.get(), custodians, delay).await?)
+            Ok(client.set_committing_custodians(custody.threshold.get(), custodians, openings, delay).await?)
         }
         Work::AwaitCustodians(custody) => await_custodians(client, custody).await,
         Work::AwaitService => await_service(context, client, wait).await,

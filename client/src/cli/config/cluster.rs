@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::cli::common::clients::GivenKey;
 use symbolon_client::mounts::{Engine, Mount};
 use symbolon_client::settings::Setting;
 use symbolon_client::{
@@ -43,6 +44,8 @@ pub(super) struct Cluster {
     pub(super) suspended: Vec<Suspension>,
     /// The identities in the file that a client had before its current one, each with that client.
     pub(super) replaced: BTreeMap<PublicKey, Name>,
+    /// In a strict cluster, the new identities in the file that come without an opening.
+    pub(super) unproved: BTreeSet<PublicKey>,
 }
 
 impl Cluster {
@@ -83,6 +86,7 @@ impl Cluster {
             removed,
             suspended,
             replaced: BTreeMap::new(),
+            unproved: BTreeSet::new(),
         })
     }
 
@@ -90,8 +94,14 @@ impl Cluster {
     pub(super) async fn read_for(client: &Client, file: &File) -> Done<Self> {
         let mut cluster = Self::read(client).await?;
         let current = BTreeSet::from_iter(cluster.configuration.access.clients.values().map(|client| client.key));
-        let stated = file.clients.values().filter_map(|client| access::public_key(&client.public_key).ok());
-        let others = Vec::from_iter(stated.filter(|key| !current.contains(key)));
+        let mut others = Vec::new();
+        for text in file.clients.values().map(|stated| &stated.public_key) {
+            let Some(key) = access::public_key(text).ok().filter(|key| !current.contains(key)) else { continue };
+            others.push(key);
+            if GivenKey::within(key, text.as_bytes()).check_committing(client).is_err() {
+                cluster.unproved.insert(key);
+            }
+        }
         cluster.replaced = client.without_fallback().identify_clients(&others).await?;
         Ok(cluster)
     }

@@ -7,12 +7,11 @@ use std::path::{Path, PathBuf};
 use symbolon_client::Error;
 use symbolon_files::secret::show_path;
 use symbolon_files::{config, escape, input};
-use symbolon_protocol::backup::custodian::Custodian;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use toml::de::DeTable;
 
 use super::file::{EDITION, File};
-use crate::cli::backup::archive;
+use crate::cli::backup::custodian::{PublicFile, load_public};
 use crate::cli::common::files;
 use crate::cli::common::out::{Done, Stop};
 
@@ -108,7 +107,7 @@ pub(super) struct Stated {
     /// Every policy has its `text`.
     pub(super) file: File,
     /// The public files of custodians, by the name in the file.
-    pub(super) custodians: BTreeMap<String, Custodian>,
+    pub(super) custodians: BTreeMap<String, PublicFile>,
 }
 
 /// The usual remedy for a message of the TOML parser.
@@ -209,7 +208,7 @@ impl Source {
         for (name, member) in file.custodians.iter().flat_map(|custodians| &custodians.members) {
             if let Some(path) = &member.file {
                 let place = Place::of("custodians").at("members").at(name);
-                custodians.insert(name.clone(), place.finish(archive::load(&beside(path)))?);
+                custodians.insert(name.clone(), place.finish(load_public(&beside(path)))?);
             }
         }
         Ok(Stated { file, custodians })

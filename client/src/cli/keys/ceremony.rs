@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use symbolon_client::ceremony::{Ceremony, CeremonyFile, Shown, is_spoken, spoken};
+use symbolon_client::ceremony::{Ceremony, Shown, VouchedCeremony, is_spoken, spoken};
 use symbolon_client::{Client, Error, KeyPurpose, KeySuite, Name, NewKey, RsaSize};
 use symbolon_files::input::read_lines;
 use symbolon_protocol::error::ErrorCode;
@@ -277,7 +277,7 @@ async fn record(context: &Context, args: &Record) -> Done {
     // What was written and not closed, or closed without an answer, is closed once more: with the same digest.
     let mut file = match args.out.try_exists() {
         Ok(true) => read(&args.out, &genesis)?,
-        _ => client.ceremony_record(&args.key).await?,
+        _ => client.ceremony_record(&args.key).await?.into(),
     };
     if file.record.certificate.core.name != args.key {
         let message = format!("{} is the record of another key", args.out.display());
@@ -286,7 +286,7 @@ async fn record(context: &Context, args: &Record) -> Done {
     if file.anchor.is_none() {
         // First the file: a digest in the history whose record is lost proves nothing.
         out.write(file.to_json(&genesis)?.as_bytes())?;
-        client.close_ceremony(&mut file).await?;
+        file = client.close_vouched_ceremony((*file).clone()).await?;
         out.write(file.to_json(&genesis)?.as_bytes())?;
     }
     if let Some(page) = page {
@@ -295,12 +295,12 @@ async fn record(context: &Context, args: &Record) -> Done {
     print_record(context, &file, &genesis)
 }
 
-fn read(path: &std::path::Path, genesis: &symbolon_protocol::genesis::Genesis) -> Done<CeremonyFile> {
+fn read(path: &std::path::Path, genesis: &symbolon_protocol::genesis::Genesis) -> Done<VouchedCeremony> {
     let text = read_lines(path, FILE_BYTES).map_err(|error| match error.kind() {
         std::io::ErrorKind::InvalidData => files::refused(ErrorCode::VerificationFailed, path)(error),
         _ => files::unreadable(path, &error),
     })?;
-    Ok(CeremonyFile::parse(&text, genesis)?)
+    Ok(VouchedCeremony::parse(&text, genesis)?)
 }
 
 fn verify(context: &Context, path: &std::path::Path) -> Done {
@@ -317,7 +317,7 @@ fn verify(context: &Context, path: &std::path::Path) -> Done {
 }
 
 /// What a record proves, in short.
-fn print_record(context: &Context, file: &CeremonyFile, genesis: &symbolon_protocol::genesis::Genesis) -> Done {
+fn print_record(context: &Context, file: &VouchedCeremony, genesis: &symbolon_protocol::genesis::Genesis) -> Done {
     let proved = file.verify(genesis).map_err(|what| Error::new(ErrorCode::VerificationFailed, what))?;
     let (facts, entry) = proved;
     let document = json::CeremonyProved {

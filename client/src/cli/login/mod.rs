@@ -87,15 +87,20 @@ struct SignInDetails {
 #[derive(Deserialize)]
 struct Opened {
     genesis: String,
+    #[serde(default)]
+    strict: bool,
+    /// The pin of a cluster that has switched. Like the genesis file, it is believed unless another is known.
+    strict_pin: Option<String>,
 }
 
 pub(crate) async fn run(context: &Context, args: Args) -> Done {
     let profile = args.save_as.as_ref().unwrap_or(&args.role).to_string();
-    let connection = connection_for(context, &profile)?;
+    let mut connection = connection_for(context, &profile)?;
     let expected = expected_cluster(context, &connection)?;
     let strictness = match &expected {
-        Some(genesis) => Strictness::of(genesis),
-        None => strictness_behind_agent(&args).await,
+        Some(genesis) if Strictness::of(genesis).is_strict() => Strictness::Strict,
+        _ if connection.strict_pin.is_some() => Strictness::Strict,
+        _ => strictness_behind_agent(&args).await,
     };
     let expected = expected.map(|genesis| genesis.cluster_id());
     let identity = strictness.generate(&mut OsRng);
@@ -114,11 +119,12 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
         let hint = "check --agent; for another cluster, give its --genesis or choose another profile with --save-as";
         return Err(Error::new(ErrorCode::WrongCluster, message).with_hint(hint).into());
     }
-    if Strictness::of(&genesis).is_strict() && !strictness.is_strict() {
+    if opened.strict && !strictness.is_strict() {
         let message = "the agent serves a strict cluster, whose sessions need another kind of identity";
-        let hint = "log in again with --genesis, and the cluster's genesis file from its administrators";
+        let hint = "log in again";
         return Err(Error::new(ErrorCode::InvalidArgument, message).with_hint(hint).into());
     }
+    connection.strict_pin = connection.strict_pin.or(opened.strict_pin);
     let profiles = save(&profile, &connection, (&identity, &genesis))?;
     session::show(context, &connection.connect(connection.load()?).await?).await?;
     if profiles.default.as_ref() != Some(&profile) || context.names_genesis() {
@@ -130,9 +136,7 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
 /// Whether the agent's cluster is strict. An agent that is too old to say serves none that is, and the login itself
 /// reports any other failure.
 async fn strictness_behind_agent(args: &Args) -> Strictness {
-    let answer = ask_agent::<Opened>(args, "genesis", None).await.ok();
-    let genesis = answer.and_then(|answer| Genesis::parse_file(&answer.genesis).ok());
-    genesis.as_ref().map(Strictness::of).unwrap_or_default()
+    Strictness::from_flag(ask_agent::<Opened>(args, "genesis", None).await.is_ok_and(|answer| answer.strict))
 }
 
 /// The genesis file that was given, or else that of the profile's last login.
@@ -156,6 +160,8 @@ fn connection_for(context: &Context, profile: &str) -> Done<Connection> {
     let saved = Profiles::load()?.profiles.remove(profile);
     connection.require_majority =
         context.given_connection().require_majority || saved.as_ref().is_some_and(|saved| saved.require_majority);
+    let given_pin = context.given_connection().strict_pin.clone().filter(|pin| !pin.trim().is_empty());
+    connection.strict_pin = given_pin.or_else(|| saved.as_ref()?.strict_pin.clone());
     if context.names_genesis() {
         connection.endpoints.clone_from(&context.connection()?.endpoints);
     } else if let Some(saved) = &saved {

@@ -40,7 +40,8 @@ impl Client {
         loop {
             let prepared = self.prepare(Action::ListMembers { after_version: self.trust().membership().version });
             let prepared = prepared.map_err(|error| Refusal::new(error.code(), error.message()))?;
-            let reply = self.attempt(link, &ListMembers(prepared.call), budget).await?;
+            let reply =
+                self.attempt_after(link, &ListMembers(prepared.call), budget, std::future::ready(Ok(()))).await?;
             let (_, taken) = self.take_members(&reply)?;
             all += taken;
             if taken < limits::LINKS {
@@ -49,17 +50,37 @@ impl Client {
         }
     }
 
+    /// Fetches the switch to strictness, if this client lacks one that its pin or this node announces.
+    pub(super) async fn follow_switch_at(&self, link: &Link, budget: Duration) -> Result<(), Refusal> {
+        let trust = self.trust();
+        if trust.is_strict() || !(trust.has_pin() || link.claims_strictness()) {
+            return Ok(());
+        }
+        Box::pin(self.follow_at(link, budget)).await?;
+        if trust.has_pin() && !trust.is_strict() {
+            return Err(Refusal::new(ErrorCode::NotFresh, "it does not show the switch that the given pin names"));
+        }
+        Ok(())
+    }
+
     /// Catches up to the highest membership version that this machine has seen, if the saved chain was lost.
     pub(crate) async fn catch_up(&self) -> Result<(), Refusal> {
+        let mut cause = String::new();
         for link in self.links().iter() {
             if self.trust().behind().is_none() {
                 return Ok(());
             }
-            let _ = Box::pin(self.follow_at(link, PROBE_TIMEOUT)).await;
+            if let Err(refusal) = Box::pin(self.follow_at(link, PROBE_TIMEOUT)).await {
+                cause = format!("; {}: {}", link.name(self.trust()), refusal.message);
+            }
         }
         let Some(seen) = self.trust().behind() else { return Ok(()) };
-        let message =
-            format!("this machine has seen membership version {seen}, but no node supplies the changes up to it");
+        let known = if self.trust().has_pin() && !self.trust().is_strict() {
+            "the given pin names"
+        } else {
+            "this machine has seen"
+        };
+        let message = format!("{known} membership version {seen}, but no node supplies the changes up to it{cause}");
         Err(Refusal::new(ErrorCode::VersionUnknown, message).with("membership", Detail::Number(seen)))
     }
 

@@ -64,11 +64,23 @@ impl Client {
     /// Sends a call to one node, once. A failure after which a change may still take effect is marked
     /// [`Certainty::Unknown`].
     pub(super) async fn attempt<R: Rpc>(&self, link: &Link, rpc: &R, budget: Duration) -> Result<R::Reply, Refusal> {
+        self.attempt_after(link, rpc, budget, self.follow_switch_at(link, budget)).await
+    }
+
+    /// Like [`Self::attempt`], with a step between the handshake and the call.
+    pub(super) async fn attempt_after<R: Rpc>(
+        &self,
+        link: &Link,
+        rpc: &R,
+        budget: Duration,
+        step: impl Future<Output = Result<(), Refusal>>,
+    ) -> Result<R::Reply, Refusal> {
         let open = link.begin();
         let responder = link.responder();
         let mut sent = false;
         let exchange = async {
             link.handshake(&self.trust().cluster()).await?;
+            step.await?;
             sent = true;
             rpc.send(link, budget).await.map_err(|status| {
                 sent = !convert::was_never_sent(&status);

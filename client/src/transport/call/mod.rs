@@ -14,3 +14,4 @@ pub(crate) mod request;
 pub(crate) mod retry;
 mod tally;
 pub(crate) mod unconfirmed;
+mod votes;

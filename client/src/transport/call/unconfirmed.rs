@@ -62,6 +62,8 @@ const UNCONFIRMED: &[(Freshness, &[&str])] = &[
             "list backup offers",
             "read backup increment",
             "sign backup increment",
+            "attest dealings",
+            "attest history",
         ],
     ),
     // Diagnostics, and a node's own records.
@@ -70,6 +72,7 @@ const UNCONFIRMED: &[(Freshness, &[&str])] = &[
         &[
             "status",
             "examine nodes",
+            "show strictness",
             "show time",
             "list operations",
             "show key controls",

@@ -85,6 +85,7 @@ struct Connection {
     load: Arc<Load>,
     /// Whether the node failed or dissented in its last poll, so that the next poll does not count on it.
     is_sidelined: AtomicBool,
+    vouching: Option<Vouching>,
 }
 
 impl Link {
@@ -135,10 +136,11 @@ impl Link {
         };
         let config =
             tls::client_config(Arc::new(verify)).map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?;
-        let vouching = trust.and_then(|trust| Vouching::of_client(trust.genesis()));
-        let channel = connect::vouched_channel(address.clone(), config, vouching, CONNECT_TIMEOUT, move |key| {
-            lock(&seen).record(key)
-        });
+        let vouching = trust.map(|trust| Vouching::of_client(trust.cluster(), trust.shared_scope()));
+        let channel =
+            connect::vouched_channel(address.clone(), config, vouching.clone(), CONNECT_TIMEOUT, move |key| {
+                lock(&seen).record(key)
+            });
         let stub = Stub::new(channel).max_decoding_message_size(REPLY_BYTES);
         let connection = Connection {
             address,
@@ -151,6 +153,7 @@ impl Link {
             greeting: tokio::sync::Mutex::default(),
             load: Arc::default(),
             is_sidelined: AtomicBool::new(false),
+            vouching,
         };
         Ok(Self { connection: Arc::new(connection), pinned: None })
     }
@@ -208,6 +211,11 @@ impl Link {
 
     pub(crate) fn is_sidelined(&self) -> bool {
         self.connection.is_sidelined.load(Ordering::Relaxed)
+    }
+
+    /// Whether the node has said that its cluster is strict. Only the link of a switch proves that.
+    pub(crate) fn claims_strictness(&self) -> bool {
+        self.connection.vouching.as_ref().is_some_and(Vouching::has_met_strict_node)
     }
 
     /// Removes the mark of [`Link::sideline`].

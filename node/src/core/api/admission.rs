@@ -7,7 +7,6 @@ use symbolon_protocol::entry::Payload;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal, STALE};
 use symbolon_protocol::id::{Digest, NodeId};
 use symbolon_protocol::identity::PublicKey;
-use symbolon_protocol::internal::strict::check_strict_command;
 use symbolon_protocol::limits;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{Action, AsCommand as _, Command, Path, SignedRequest, VerifiedRequest};
@@ -118,9 +117,6 @@ impl<P: Platform> Admission<P> {
     ) -> Result<Admitted, Refusal> {
         let verified = request.verify_command(&self.cx.cluster)?;
         check_path(&verified, path)?;
-        if self.cx.vouchers.is_strict() {
-            check_strict_command(&verified.body().action)?;
-        }
         self.check_validity_period(&verified, path)?;
         let stale = match self.cx.client(&verified)? {
             Some(_) => path == Path::Read && !self.replica.catch_up_for_read(CATCH_UP_TIMEOUT).await,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::internal::backup::Format;
+use symbolon_protocol::internal::strict::StrictCommand;
 use symbolon_protocol::request::{BackupCommand, RestoreCommand, ServiceCommand, SignedRequest};
 
 use super::admission::Admitted;
@@ -57,6 +58,18 @@ impl<P: Platform> BackupQueries<P> {
             ServiceCommand::Attest { session, manifest } => {
                 self.escrow.attest_increment(request, *session, manifest).await
             }
+            _ => Err(wrong_call()),
+        }
+    }
+
+    pub(super) async fn strict(
+        &self,
+        Admitted { request, .. }: &Admitted,
+        command: &StrictCommand,
+    ) -> Result<Vec<u8>, Refusal> {
+        match command {
+            StrictCommand::AttestDealings { backup, sets } => self.escrow.attest_dealings(request, *backup, sets).await,
+            &StrictCommand::AttestHistory { size, root } => self.escrow.attest_history(size, root).await,
             _ => Err(wrong_call()),
         }
     }

@@ -142,7 +142,7 @@ impl<P: Platform> PeerRouter<P> {
         lock(&self.limiter).charge((from, Lane::Raft), self.cx.boot_ms(), limits::PEER_CALLS)?;
         let answer = self.inbound.handle(from, call).await?;
         let vouchers = match &answer {
-            RaftAnswer::Granted(_, grant) => self.cx.vouchers.vouch(grant)?,
+            RaftAnswer::Granted(_, grant) => self.cx.vouchers.vouch_for_ballot(grant)?,
             RaftAnswer::Raft(_) | RaftAnswer::Taken | RaftAnswer::Refused(_) => Vouchers::default(),
         };
         Ok(wrap(encode(&answer), &vouchers))
@@ -173,10 +173,7 @@ impl<P: Platform> PeerRouter<P> {
                 charge(limits::PEER_CALLS / requests)?;
                 let answer = self.evaluations.answer_envelope(from, call).await?;
                 Ok(match &answer {
-                    // A node with a committing identity has such a voucher in any cluster.
-                    HolderAnswer::Decided { reply: Some(reply), .. } if self.cx.vouchers.is_strict() => {
-                        wrap(encode(&answer), &reply.vouchers)
-                    }
+                    HolderAnswer::Decided { reply: Some(reply), .. } => wrap(encode(&answer), &reply.vouchers),
                     HolderAnswer::Decided { .. } | HolderAnswer::Refused(_) => encode(&answer),
                 })
             }

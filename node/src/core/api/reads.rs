@@ -15,6 +15,7 @@ use symbolon_protocol::id::{KeyId, KeyVersion};
 use symbolon_protocol::internal::import::Asked;
 use symbolon_protocol::internal::pki::{PkiCommand, PkiOperation};
 use symbolon_protocol::internal::rsa_generation::{GenerationStatus, staged_size};
+use symbolon_protocol::internal::strict::StrictCommand;
 use symbolon_protocol::internal::{Query, is_known_at};
 use symbolon_protocol::readiness::ProblemView;
 use symbolon_protocol::request::{
@@ -273,6 +274,7 @@ impl<P: Platform> Reads<P> {
                 | ServiceCommand::ThirdFormatIncrement { .. }
                 | ServiceCommand::Attest { .. }),
             ) => self.backups.service(&query, command).await,
+            Command::Strict(command) if *command != StrictCommand::Show => self.backups.strict(&query, command).await,
             Command::Restore(command) if *command != RestoreCommand::ShowSteps => {
                 self.backups.restore(command, attachment).await
             }

@@ -11,7 +11,9 @@ use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::generate::ShareSecret;
 use symbolon_protocol::id::{Digest, Epoch, KeyId, Threshold};
+use symbolon_protocol::identity::Signature;
 use symbolon_protocol::internal::backup::IncrementManifest;
+use symbolon_protocol::internal::strict::{SetSummary, VoterStatement, Vouched, check_history, check_sets};
 use symbolon_protocol::limits;
 use symbolon_protocol::request::{Command, SignedRequest, VerifiedRequest};
 use symbolon_protocol::state::backups::view::{OpenBackup, SnapshotPage};
@@ -101,7 +103,7 @@ impl<P: Platform> Escrow<P> {
     pub(crate) async fn attest(&self, request: &Request, manifest: &Manifest) -> Result<Vec<u8>, Refusal> {
         let copy = manifest.clone();
         self.check_at(request, manifest.backup, manifest.origin.index, move |open| open.check(&copy)).await?;
-        Ok(encode(&manifest.sign(&self.cx.identity)))
+        self.vouched(manifest.sign(&self.cx.identity))
     }
 
     /// Signs the manifest of the backup service's increment if this node had the same state at its origin.
@@ -113,7 +115,31 @@ impl<P: Platform> Escrow<P> {
     ) -> Result<Vec<u8>, Refusal> {
         let copy = manifest.clone();
         self.check_at(request, session, manifest.origin.index, move |open| open.check_increment(&copy)).await?;
-        Ok(encode(&manifest.sign(&self.cx.identity)))
+        self.vouched(manifest.sign(&self.cx.identity))
+    }
+
+    /// Vouches for sets of dealings, if this node has their certificates.
+    pub(crate) async fn attest_dealings(
+        &self,
+        request: &Request,
+        backup: Digest,
+        sets: &[SetSummary],
+    ) -> Result<Vec<u8>, Refusal> {
+        self.read(request, backup, |_| Ok(())).await?;
+        check_sets(&self.cx.tables(), sets).or_stop(&self.cx)??;
+        self.vouched(VoterStatement::Dealings(sets.to_vec()).sign(&self.cx.identity, &self.cx.cluster))
+    }
+
+    /// Vouches for the root of this node's history at some size, such as that of an export.
+    pub(crate) async fn attest_history(&self, size: u64, root: Digest) -> Result<Vec<u8>, Refusal> {
+        self.await_applied(size.saturating_sub(1)).await;
+        check_history(&self.cx.tables(), size, &root).or_stop(&self.cx)??;
+        self.vouched(VoterStatement::History { size, root }.sign(&self.cx.identity, &self.cx.cluster))
+    }
+
+    /// The answer with a signature that this node has just made and, in a strict cluster, its voucher.
+    fn vouched(&self, signature: Signature) -> Result<Vec<u8>, Refusal> {
+        Ok(encode(&Vouched::new(signature, self.cx.vouchers.vouch(&signature)?)))
     }
 
     /// Runs a check on the state after an entry, which is rebuilt from the held view.

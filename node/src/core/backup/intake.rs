@@ -14,6 +14,7 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::generate::ShareSecret;
 use symbolon_protocol::id::{Digest, Epoch, KeyId, KeyVersion};
 use symbolon_protocol::internal::RequiredVersion;
+use symbolon_protocol::internal::strict::Vouched;
 use symbolon_protocol::request::MessageDigest;
 use symbolon_protocol::schema::{private, replicated};
 use symbolon_protocol::state::restore::{self, RestoreRecord, Stage};
@@ -73,7 +74,9 @@ impl<P: Platform> Intake<P> {
             self.shares.write(slot_of(id), *id, &ShareSecret::new(&seed)).await?;
         }
         let key = self.opening_key(id)?.public();
-        Ok(encode(&OneTimeKey::new(key, &self.cx.cluster, (id, &record.terms), &self.cx.identity)))
+        let signed = OneTimeKey::new(key, &self.cx.cluster, (id, &record.terms), &self.cx.identity);
+        let vouchers = self.cx.vouchers.vouch(&signed.signature)?;
+        Ok(encode(&Vouched::new(signed, vouchers)))
     }
 
     /// Combines, verifies and stores the shares of some versions, and votes for each.

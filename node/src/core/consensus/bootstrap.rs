@@ -13,7 +13,7 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::genesis::{NewStore, StartCertificate};
 use symbolon_protocol::identity::Domain;
 use symbolon_protocol::internal::CollectMap as _;
-use symbolon_protocol::internal::strict::{Signed, Vouchers};
+use symbolon_protocol::internal::strict::{Signed, Strictness, Vouchers};
 use symbolon_protocol::peer::{WorkAnswer, WorkCall};
 use symbolon_protocol::schema::private as schema;
 use symbolon_protocol::state::{SupportRecord, records, support_of};
@@ -94,6 +94,10 @@ impl<P: Platform> Bootstrap<P> {
 
     /// Checks the vouchers of a certificate that has exactly the voters of genesis.
     fn accept_vouchers(&self, certificate: &StartCertificate, offered: &Vouchers) -> Result<Vouchers, Refusal> {
+        // A cluster that has switched began without them.
+        if !Strictness::of(&self.cx.genesis).is_strict() {
+            return Ok(Vouchers::default());
+        }
         let signed = |answer: &NewStore| {
             Some(Signed { signer: self.cx.genesis.members.get(&answer.node)?.key, signature: answer.signature })
         };

@@ -11,7 +11,7 @@ use symbolon_protocol::ballot::{Ballot, Grants};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{ClusterId, NodeId};
 use symbolon_protocol::identity::{PublicKey, Signature};
-use symbolon_protocol::internal::strict::{Signed, Strictness, Voucher, Vouchers};
+use symbolon_protocol::internal::strict::{SharedScope, Signed, Voucher, Vouchers};
 use symbolon_protocol::limits;
 
 use super::validation::max_term;
@@ -38,7 +38,7 @@ struct Received {
 pub(super) struct Elections {
     me: NodeId,
     cluster: ClusterId,
-    strictness: Strictness,
+    scope: SharedScope,
     boot_ms: Reading,
     now_ms: Reading,
     /// The last result of [`Self::term_floor`], and the boot time at which it was computed.
@@ -79,7 +79,7 @@ impl ClaimLimiter {
 impl Elections {
     pub(super) fn new(
         me: NodeId,
-        (cluster, strictness): (ClusterId, Strictness),
+        (cluster, scope): (ClusterId, SharedScope),
         electorates: Vec<Voters>,
         clock: &Arc<Clock<impl Environment>>,
     ) -> Self {
@@ -88,7 +88,7 @@ impl Elections {
         Self {
             me,
             cluster,
-            strictness,
+            scope,
             boot_ms: Box::new(move || boot.boot_ms()),
             now_ms: Box::new(move || wall.now_ms()),
             term_floor: Mutex::new((0, clock.boot_ms())),
@@ -118,8 +118,9 @@ impl Elections {
         let Some(signer) = self.key_of(from).filter(|key| ballot.verifies(key, &self.cluster, &grant)) else {
             return false;
         };
-        let voucher = offered.find(&self.cluster, &Signed { signer, signature: grant });
-        if self.strictness.is_strict() && voucher.is_none() {
+        let scope = self.scope.get();
+        let voucher = scope.and_then(|scope| offered.find(scope, &Signed { signer, signature: grant }));
+        if scope.is_some() && voucher.is_none() {
             return false;
         }
         let mut received = lock(&self.grants);
@@ -139,7 +140,11 @@ impl Elections {
         if received.term != term {
             return Default::default();
         }
-        (received.grants.clone(), received.grants.keys().filter_map(|node| received.vouchers.get(node)).collect())
+        let mut grants = received.grants.clone();
+        // Grants from before a switch are left out, so that their voters give them again.
+        grants.retain(|node, _| self.scope.get().is_none() || received.vouchers.contains_key(node));
+        let vouchers = grants.keys().filter_map(|node| received.vouchers.get(node)).collect();
+        (grants, vouchers)
     }
 
     /// Whether a peer accepted this node's last append in this term.
@@ -159,15 +164,10 @@ impl Elections {
     /// Whether the grants come from a majority of any electorate. In a strict cluster, only vouched ones count.
     pub(super) fn elects(&self, ballot: Ballot, grants: &Grants, offered: &Vouchers) -> bool {
         let mut counted = grants.clone();
-        if self.strictness.is_strict() {
-            counted
-                .retain(|node, grant| self.key_of(*node).is_some_and(|key| offered.cover(&self.cluster, key, *grant)));
+        if let Some(scope) = self.scope.get() {
+            counted.retain(|node, grant| self.key_of(*node).is_some_and(|key| offered.cover(scope, key, *grant)));
         }
         lock(&self.electorates).iter().any(|voters| ballot.elects(voters, &self.cluster, &counted))
-    }
-
-    pub(super) const fn strictness(&self) -> Strictness {
-        self.strictness
     }
 
     /// Excludes a peer that lost acknowledged entries: it may have lost its vote too.

@@ -9,7 +9,7 @@ use symbolon_protocol::genesis::{Member, MemberRole, StartCertificate};
 use symbolon_protocol::id::{NodeId, StoreId};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::internal::CollectMap as _;
-use symbolon_protocol::internal::strict::take_links;
+use symbolon_protocol::internal::strict::{SwitchRecord, take_links};
 use symbolon_protocol::limits;
 use symbolon_protocol::membership::{Followed, Link, is_majority};
 use symbolon_protocol::schema::private as schema;
@@ -171,6 +171,13 @@ impl<P: Platform> Members<P> {
                 Err(error) => return Err(StoreFault(format!("a stored membership link is invalid: {error}"))),
             }
         }
+    }
+
+    /// The switch to strictness, if the verified chain has one.
+    pub(super) fn chained_switch(&self) -> Option<SwitchRecord> {
+        let chain = lock(&self.chain);
+        let chain = chain.as_ref()?;
+        Some(SwitchRecord { pin: chain.pin()?, scope: chain.voucher_scope()?.clone() })
     }
 
     pub(crate) fn is_admitted(&self) -> bool {

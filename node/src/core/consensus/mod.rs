@@ -89,7 +89,7 @@ impl<P: Platform> Consensus<P> {
         let membership = Membership::read(&cx.tables())?;
         let elections = Arc::new(Elections::new(
             cx.me,
-            (cx.cluster, cx.vouchers.strictness()),
+            (cx.cluster, cx.vouchers.shared_scope()),
             membership.electorates.clone(),
             &cx.clock,
         ));

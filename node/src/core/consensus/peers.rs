@@ -228,6 +228,9 @@ impl<P: Platform> Peers<P> {
 
     /// Restricts calls, in both directions, to these peers.
     pub(super) fn restrict_to(&self, peers: &BTreeMap<NodeId, Member>) {
+        if let Some(scope) = self.cx.vouchers.scope() {
+            self.transport.become_strict(scope);
+        }
         self.transport.follow(peers);
         self.cx.round_trips.retain(|node| peers.contains_key(node));
         lock(&self.reports).retain(|node, _| peers.contains_key(node));

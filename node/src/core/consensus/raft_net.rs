@@ -20,7 +20,7 @@ use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use symbolon_protocol::id::NodeId;
-use symbolon_protocol::internal::strict::{Strictness, Vouchers, unwrap, wrap};
+use symbolon_protocol::internal::strict::{Vouchers, unwrap, wrap};
 use symbolon_protocol::membership::is_majority;
 use symbolon_protocol::peer::{PeerCall, RaftAnswer, RaftCall};
 use symbolon_protocol::wire::{Bytes, decode, encode};
@@ -140,10 +140,7 @@ impl<T: Transport, S: Store> RaftPeer<T, S> {
         let called = self.network.transport.call(target, Lane::Raft, wrap(encode(&call), vouchers));
         let timed_out = |_| failed(format!("node {target} did not answer within {timeout:?}"));
         let bytes = C::timeout(timeout, called).await.map_err(timed_out)?.map_err(failed)?;
-        let (answer, offered) = match self.network.elections.strictness() {
-            Strictness::Off => (bytes.as_slice(), Vouchers::default()),
-            Strictness::Strict => unwrap(&bytes).map_err(failed)?,
-        };
+        let (answer, offered) = unwrap(&bytes).map_err(failed)?;
         match decode(answer).map_err(failed)? {
             RaftAnswer::Refused(refusal) => Err(failed(refusal)),
             answer => Ok((answer, offered)),

@@ -11,7 +11,7 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::fresh::Enforced;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::identity::Domain;
-use symbolon_protocol::internal::strict::take_links;
+use symbolon_protocol::internal::strict::{switch_record, take_links};
 use symbolon_protocol::limits;
 use symbolon_protocol::membership::{Endorsement, Followed};
 use symbolon_protocol::outcome::Outcome;
@@ -140,11 +140,13 @@ impl<P: Platform> Reconfiguration<P> {
     }
 
     /// Asks known peers for a newer membership while there is no leader: after a long absence, the voters may have
-    /// changed.
+    /// changed. It also asks if peers send vouchers, since the cluster may have become strict.
     pub(crate) async fn poll_members(&self) -> Result<(), Refusal> {
         let now = self.cx.now_ms();
         let last = self.last_poll_ms.load(Ordering::Relaxed);
-        if self.replica.leader().is_some() || now.abs_diff(last) < POLL_INTERVAL_MS {
+        if now.abs_diff(last) < POLL_INTERVAL_MS
+            || (!self.cx.vouchers.take_sign_of_switch() && self.replica.leader().is_some())
+        {
             return Ok(());
         }
         self.last_poll_ms.store(now, Ordering::Relaxed);
@@ -179,8 +181,17 @@ impl<P: Platform> Reconfiguration<P> {
         self.follow_membership()
     }
 
+    /// Follows a switch to strictness that an entry has just completed.
+    pub(crate) fn follow_switch(&self) -> Result<(), StoreFault> {
+        if self.cx.vouchers.awaits_switch() && switch_record(&self.cx.tables())?.is_some() {
+            self.follow_membership()?;
+        }
+        Ok(())
+    }
+
     /// Reloads the membership, at start-up and after each change.
     pub(crate) fn follow_membership(&self) -> Result<(), StoreFault> {
+        self.cx.vouchers.follow_switch(self.members.chained_switch(), switch_record(&self.cx.tables())?);
         let next = self.members.reload()?;
         self.elections.set_electorates(next.electorates.clone());
         self.members.check_admission()?;

@@ -230,12 +230,10 @@ impl<P: Platform> Replica<P> {
 
     /// In a strict cluster, the vouchers with which `apply` accepts a payload.
     fn vouchers_for(&self, payload: &Payload) -> Result<Vouchers, Refusal> {
-        if !self.cx.vouchers.is_strict() {
-            return Ok(Vouchers::default());
-        }
+        let Some(scope) = self.cx.vouchers.scope() else { return Ok(Vouchers::default()) };
         let signatures = signatures_of_payload(&self.cx.tables, payload).or_stop(&self.cx)??;
         let vouchers = self.cx.vouchers.gather(&signatures)?;
-        check_entry_vouchers(&self.cx.cluster, &signatures, &vouchers).map(|()| vouchers)
+        check_entry_vouchers(scope, &signatures, &vouchers).map(|()| vouchers)
     }
 
     /// The `no_quorum` refusal, naming the unreachable voters.

@@ -74,6 +74,10 @@ impl<P: Platform> NodeHost<P> {
 }
 
 impl<P: Platform> Host for NodeHost<P> {
+    fn is_strict(&self) -> bool {
+        self.cx.vouchers.is_strict()
+    }
+
     fn now_ms(&self) -> u64 {
         self.cx.now_ms()
     }

@@ -5,7 +5,7 @@ use prost::bytes::Bytes;
 use symbolon_protocol::certificate::KeyCertificate;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::history::Leaf;
-use symbolon_protocol::internal::strict::{Signed, Vouchers, activation_leaf, signatures_of_request};
+use symbolon_protocol::internal::strict::{Signed, Vouchers, activation_leaf, is_unvouched, signatures_of_request};
 use symbolon_protocol::membership::Link;
 use symbolon_protocol::request::SignedRequest;
 use symbolon_protocol::state::view::KeyView;
@@ -63,7 +63,10 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> ClientService<C, T, S
             return Ok(Vouchers::default());
         }
         let accepted = decode_vouchers(offered).and_then(|offered| self.core.accept_vouchers(&signatures(), &offered));
-        accepted.map_err(|refusal| {
+        accepted.map_err(|mut refusal| {
+            if offered.is_empty() && is_unvouched(&refusal) {
+                refusal.message.push_str(": use an identity from `symbolon identity new --strict`");
+            }
             tracing::info!(code = %refusal.code, message = %refusal.message, "request refused");
             to_status(&refusal)
         })

@@ -14,6 +14,7 @@ mod statement;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 mod tests;
+pub(crate) mod vouched;
 
 pub use self::statement::revocations_head;
 pub use crate::command::record::{Content, Record};

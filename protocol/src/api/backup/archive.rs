@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::api::voters::{Assurance, has_majority};
 use crate::base::collect::CollectMap as _;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, Epoch, NodeId};
+use crate::base::identity::voucher::Vouchers;
 use crate::base::identity::{Identity, PublicKey, Signature, tagged_hash};
 use crate::base::wire::encode;
-use crate::command::membership::{Followed, is_majority};
+use crate::command::membership::Followed;
 use crate::format::v1::certificate::{CertificateCore, KeyCertificate};
 pub use crate::format::v2::backup::{Manifest, Receipt};
 use crate::format::v2::backup::{Origin, RECEIPT, SNAPSHOT_BYTES, VersionId, unverified};
@@ -43,13 +45,18 @@ impl SignedManifest {
     /// # Errors
     /// `verification_failed` with the cause.
     pub fn verify(&self, followed: &Followed, snapshot: &Snapshot) -> Result<(), Refusal> {
-        self.verify_digest(followed, &snapshot.digest())
+        self.verify_digest(followed, &snapshot.digest(), &Vouchers::default())
     }
 
     /// Checks that a majority of the cluster's voters signed for the state with this digest, in either format.
-    pub(super) fn verify_digest(&self, followed: &Followed, state: &Digest) -> Result<(), Refusal> {
+    pub(super) fn verify_digest(
+        &self,
+        followed: &Followed,
+        state: &Digest,
+        vouchers: &Vouchers,
+    ) -> Result<(), Refusal> {
         let Self { manifest, signatures } = self;
-        check_voters(followed, &manifest.origin, manifest.membership, signatures, |key, signature| {
+        check_voters(followed, &manifest.origin, manifest.membership, signatures, vouchers, |key, signature| {
             manifest.is_signed_by(key, signature)
         })?;
         if *state != manifest.snapshot {
@@ -65,12 +72,12 @@ pub(super) fn check_voters(
     origin: &Origin,
     membership: u64,
     signatures: &BTreeMap<NodeId, Signature>,
+    vouchers: &Vouchers,
     is_signed: impl Fn(&PublicKey, &Signature) -> bool,
 ) -> Result<(), Refusal> {
-    let voters = followed.at(membership).map(|members| members.voters()).unwrap_or_default();
-    let signed = voters.iter().filter(|(node, key)| signatures.get(node).is_some_and(|given| is_signed(key, given)));
-    if followed.cluster() != origin.cluster || !is_majority(signed.count(), voters.len()) {
-        return unverified("the manifest is not signed by a majority of the cluster's voters");
+    if followed.cluster() != origin.cluster || !has_majority(followed, membership, signatures, vouchers, is_signed) {
+        let what = if followed.voucher_scope().is_some() { "signed and vouched for" } else { "signed" };
+        return unverified(format!("the manifest is not {what} by a majority of the cluster's voters"));
     }
     Ok(())
 }
@@ -127,15 +134,20 @@ impl Archive {
     /// # Errors
     /// `verification_failed`, naming the dealer if one is at fault.
     pub fn verify(&self, progress: &mut dyn FnMut()) -> Result<VerifiedArchive<'_>, Refusal> {
-        self.verify_as(&self.snapshot.digest(), progress)
+        self.verify_as(&self.snapshot.digest(), &Vouchers::default(), progress)
     }
 
     /// Checks everything that needs no private key. `state` is the digest of the snapshot, or of the state that it was
     /// taken from.
-    pub(super) fn verify_as(&self, state: &Digest, progress: &mut dyn FnMut()) -> Result<VerifiedArchive<'_>, Refusal> {
-        let followed = self.lineage.follow()?;
+    pub(super) fn verify_as(
+        &self,
+        state: &Digest,
+        vouchers: &Vouchers,
+        progress: &mut dyn FnMut(),
+    ) -> Result<VerifiedArchive<'_>, Refusal> {
+        let followed = self.lineage.follow_vouched(vouchers)?;
         let manifest = &self.signed.manifest;
-        self.signed.verify_digest(&followed, state)?;
+        self.signed.verify_digest(&followed, state, vouchers)?;
         if encode(&self.snapshot).len() > SNAPSHOT_BYTES {
             return unverified(format!(
                 "keys, clients, policies and secrets exceed the {SNAPSHOT_BYTES} bytes that can be restored"
@@ -180,6 +192,13 @@ impl<'a> VerifiedArchive<'a> {
     #[must_use]
     pub const fn archive(&self) -> &'a Archive {
         self.archive
+    }
+
+    /// What the backup rests on. Any release may change this.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn assurance(&self) -> Assurance {
+        Assurance::of(&self.followed)
     }
 
     /// The backup's custodians.

@@ -1,5 +1,9 @@
 //! A backup file of either format (`docs/spec/backup.md`).
 
+use super::saved::state_digest;
+use crate::base::id::Digest;
+use crate::base::identity::voucher::Vouchers;
+use crate::format::v5::vouched::{put_leading, take_leading};
 use rand_core::{CryptoRng, RngCore};
 
 use super::archive::{Archive, Part, SignedManifest, VerifiedArchive};
@@ -23,11 +27,13 @@ pub struct BackupFile {
     /// The contents. In the second format, the archive's snapshot is derived from `state`.
     archive: Archive,
     state: Option<Increment>,
+    /// In a strict cluster, the vouchers of the links and of the manifest.
+    vouchers: Vouchers,
 }
 
 impl From<Archive> for BackupFile {
     fn from(archive: Archive) -> Self {
-        Self { archive, state: None }
+        Self { archive, state: None, vouchers: Vouchers::default() }
     }
 }
 
@@ -37,7 +43,29 @@ impl BackupFile {
     pub fn new(lineage: Lineage, signed: SignedManifest, state: Increment, parts: Vec<Part>) -> Result<Self, Refusal> {
         let provenance = Provenance::of_file(&signed.manifest);
         let snapshot = SavedState::of_increment(signed.manifest.origin, state.clone(), provenance)?.snapshot;
-        Ok(Self { archive: Archive { lineage, signed, snapshot, parts }, state: Some(state) })
+        Ok(Self {
+            archive: Archive { lineage, signed, snapshot, parts },
+            state: Some(state),
+            vouchers: Vouchers::default(),
+        })
+    }
+
+    /// Adds the vouchers that the file of a strict cluster needs.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_vouchers(self, vouchers: Vouchers) -> Self {
+        Self { vouchers, ..self }
+    }
+
+    pub(super) const fn has_vouchers(&self) -> bool {
+        !self.vouchers.is_empty()
+    }
+
+    /// The digest by which a strict cluster restores the file if it has no vouchers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn state_digest(&self) -> Digest {
+        state_digest(&self.archive.signed.manifest.origin, &self.archive.signed.manifest.snapshot)
     }
 
     /// Whether the file has the second format, and so every rule and lease of its cluster.
@@ -63,7 +91,7 @@ impl BackupFile {
     /// As [`Archive::verify`].
     pub fn verify(&self, progress: &mut dyn FnMut()) -> Result<VerifiedArchive<'_>, Refusal> {
         let state = self.state.as_ref().map_or_else(|| Snapshot::digest(&self.archive.snapshot), Increment::digest);
-        self.archive.verify_as(&state, progress)
+        self.archive.verify_as(&state, &self.vouchers, progress)
     }
 
     /// The bytes of a custodian's handover file, given what [`Self::verify`] has returned. `progress` is called after
@@ -89,13 +117,14 @@ impl BackupFile {
         }
         let dealer =
             Dealer::File { custodian: dealer, lineage: source.lineage, signed: self.archive.signed.clone(), state };
-        file.append(&mut writer.finish(accepted, dealer, key));
+        file.append(&mut writer.finish(accepted, dealer, key, self.vouchers.clone())?);
         Ok(file)
     }
 }
 
 impl Wire for BackupFile {
     fn put(&self, w: &mut Writer) {
+        put_leading(&self.vouchers, w);
         let Some(state) = &self.state else { return self.archive.put(w) };
         MARKER.put(w);
         self.archive.lineage.put(w);
@@ -105,11 +134,15 @@ impl Wire for BackupFile {
     }
 
     fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        if !r.starts_with(MARKER) {
+        let vouchers = take_leading(r)?;
+        if !r.starts_with(MARKER) && vouchers.is_empty() {
             return Archive::take(r).map(Self::from);
         }
-        u8::take(r)?;
+        if u8::take(r)? != MARKER {
+            return Err(WireError::Invalid("vouchers in a file of the first format"));
+        }
         Self::new(Wire::take(r)?, Wire::take(r)?, Wire::take(r)?, Wire::take(r)?)
+            .map(|file| file.with_vouchers(vouchers))
             .map_err(|_| WireError::Invalid("the snapshot"))
     }
 }

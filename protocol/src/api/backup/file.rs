@@ -4,6 +4,7 @@
 //! Small kinds are Base64 text, so that they survive mail and chat. The checksum detects accidental damage, not
 //! forgery.
 
+use crate::format::v5::vouched::Vouched;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use sha2::{Digest as _, Sha256};
@@ -29,6 +30,8 @@ const FIRST: &str = "v1";
 const SECOND: &str = "v2";
 /// The format of files that have something of state version 5.
 const THIRD: &str = "v3";
+/// The format of files that have what a strict cluster adds.
+const FOURTH: &str = "v4";
 
 /// A kind of file.
 pub trait File: Wire {
@@ -107,6 +110,16 @@ fn format_of(extended_state: Option<&Increment>, parts: &[Part]) -> &'static str
     extended_state.map_or(FIRST, |_| SECOND)
 }
 
+impl<F: File, P: Wire> File for Vouched<F, P> {
+    const KIND: &'static str = F::KIND;
+    const IS_TEXT: bool = F::IS_TEXT;
+    const FORMATS: &'static [&'static str] = if F::FORMATS.len() == 1 { &[FIRST, FOURTH] } else { F::FORMATS };
+
+    fn format(&self) -> &'static str {
+        if self.proof.is_some() { FOURTH } else { self.value.format() }
+    }
+}
+
 macro_rules! files {
     ($($type:ty => $kind:literal, $is_text:literal $(, $format:expr)?;)*) => {
         $(
@@ -114,7 +127,7 @@ macro_rules! files {
             const KIND: &'static str = $kind;
             const IS_TEXT: bool = $is_text;
             $(
-            const FORMATS: &'static [&'static str] = &[FIRST, SECOND, THIRD];
+            const FORMATS: &'static [&'static str] = &[FIRST, SECOND, THIRD, FOURTH];
 
             fn format(&self) -> &'static str {
                 let format: fn(&Self) -> &'static str = $format;
@@ -131,12 +144,15 @@ files! {
     Attestation => "key attestation", true;
     Custodian => "custodian", true;
     Archive => "backup", false;
-    BackupFile => "backup", false, |file| format_of(file.increment(), &file.contents().parts);
+    BackupFile => "backup", false, |file| {
+        if file.has_vouchers() { FOURTH } else { format_of(file.increment(), &file.contents().parts) }
+    };
     Receipt => "backup receipt", true;
     Invitation => "restore invitation", true;
     Handover => "restore handover", false;
     StateFile => "backup state", false, |file| {
-        format_of(file.increment.additions.is_some().then_some(&file.increment), &[])
+        let extended = file.increment.additions.is_some().then_some(&file.increment);
+        if file.vouchers.is_empty() { format_of(extended, &[]) } else { FOURTH }
     };
     Dealings => "backup dealings", false, |file| format_of(None, std::slice::from_ref(&file.part));
     Receipts => "backup folder receipt", false;

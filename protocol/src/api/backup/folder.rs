@@ -3,15 +3,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::archive::{Part, check_voters};
+use super::saved::state_digest;
+use crate::api::voters::{Assurance, VoterProof};
 use crate::base::collect::CollectMap as _;
 use crate::base::error::Refusal;
 use crate::base::id::{ClusterId, Digest, Epoch, Name, NodeId};
-use crate::base::identity::{Identity, Signature, tagged_hash};
-use crate::base::wire::encode;
+use crate::base::identity::voucher::Vouchers;
+use crate::base::identity::{Identity, PublicKey, Signature, tagged_hash};
+use crate::base::wire::{Reader, Wire, WireError, Writer, encode};
 use crate::command::membership::Followed;
+use crate::command::membership::vouched::chain_vouchers;
 use crate::format::v1::certificate::CertificateCore;
 use crate::format::v2::backup::{BATCH, Origin, VersionId, unverified};
 use crate::format::v3::backup::{DealingsReceipt, IncrementManifest, WrittenDealings};
+use crate::format::v5::statement::{SetSummary, VoterStatement};
+use crate::format::v5::strictness::Strictness;
+use crate::format::v5::vouched::{Vouched, put_leading, take_leading};
 use crate::sharing::escrow::custodian::{Custodian, Custody};
 use crate::sharing::escrow::dealing::{BadDealers, Resharing, Target};
 use crate::sharing::escrow::envelope::{OpeningKey, SealingKey};
@@ -31,23 +38,42 @@ pub struct StateFile {
     pub signatures: BTreeMap<NodeId, Signature>,
     /// The content.
     pub increment: Increment,
+    /// In a strict cluster, the vouchers of the signatures, and of the links that no earlier file of its chain has.
+    pub vouchers: Vouchers,
 }
-crate::wire_struct!(StateFile { lineage, manifest, signatures, increment });
+
+impl Wire for StateFile {
+    fn put(&self, w: &mut Writer) {
+        put_leading(&self.vouchers, w);
+        self.lineage.put(w);
+        self.manifest.put(w);
+        self.signatures.put(w);
+        self.increment.put(w);
+    }
+
+    fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
+        let vouchers = take_leading(r)?;
+        let lineage = Wire::take(r)?;
+        Ok(Self { vouchers, lineage, manifest: Wire::take(r)?, signatures: Wire::take(r)?, increment: Wire::take(r)? })
+    }
+}
 
 impl StateFile {
-    /// Checks the membership chain, the signatures and the content.
+    /// Checks the membership chain, the signatures and the content, and returns that chain. `earlier` has the vouchers
+    /// of the links that earlier files have proved.
     ///
     /// # Errors
     /// `verification_failed` with the cause.
-    pub fn verify(&self) -> Result<(), Refusal> {
-        let Self { lineage, manifest, signatures, increment } = self;
-        check_voters(&lineage.follow()?, &manifest.origin, manifest.membership, signatures, |key, signature| {
+    pub fn verify(&self, earlier: &Vouchers) -> Result<Followed, Refusal> {
+        let Self { lineage, manifest, signatures, increment, vouchers } = self;
+        let followed = lineage.follow_vouched(&earlier.iter().chain(vouchers.iter()).collect())?;
+        check_voters(&followed, &manifest.origin, manifest.membership, signatures, vouchers, |key, signature| {
             manifest.is_signed_by(key, signature)
         })?;
         if increment.digest() != manifest.increment {
             return unverified("its content differs from what the voters signed for");
         }
-        Ok(())
+        Ok(followed)
     }
 }
 
@@ -56,6 +82,8 @@ impl StateFile {
 pub struct Chain {
     /// The genesis and membership links of the last file.
     pub lineage: Lineage,
+    /// The memberships that `lineage` proves.
+    pub followed: Followed,
     /// The point in the history that the last file reaches.
     pub origin: Origin,
     membership: u64,
@@ -69,12 +97,12 @@ impl Chain {
     /// # Errors
     /// `verification_failed` with the cause.
     pub fn new(full: StateFile) -> Result<Self, Refusal> {
-        full.verify()?;
+        let followed = full.verify(&Vouchers::default())?;
         let StateFile { lineage, manifest, increment, .. } = full;
         if manifest.since.is_some() || increment.rules.is_none() {
             return unverified("it is not a full snapshot");
         }
-        Ok(Self { lineage, origin: manifest.origin, membership: manifest.membership, state: increment })
+        Ok(Self { lineage, followed, origin: manifest.origin, membership: manifest.membership, state: increment })
     }
 
     /// Verifies and applies the next part.
@@ -82,21 +110,44 @@ impl Chain {
     /// # Errors
     /// `verification_failed` if it is invalid, or if a part before it is missing.
     pub fn extend(&mut self, part: StateFile) -> Result<(), Refusal> {
-        part.verify()?;
+        let followed = part.verify(&chain_vouchers(&self.followed))?;
         let StateFile { lineage, manifest, increment, .. } = part;
         let at = self.origin;
         let IncrementManifest { since, origin, membership, .. } = manifest;
-        if origin.cluster != at.cluster || membership < self.membership || origin.index < at.index {
+        if origin.cluster != at.cluster
+            || membership < self.membership
+            || origin.index < at.index
+            || Assurance::of(&followed) != self.assurance()
+        {
             return unverified("it does not continue the files before it");
         }
         if since != Some(at.index) {
             return unverified(format!("the part that follows entry {} is missing", at.index));
         }
         self.lineage = lineage;
+        self.followed = followed;
         self.origin = origin;
         self.membership = membership;
         self.state.update(increment);
         Ok(())
+    }
+
+    /// What every file of the chain rests on.
+    #[must_use]
+    pub fn assurance(&self) -> Assurance {
+        Assurance::of(&self.followed)
+    }
+
+    /// The digest by which a strict cluster restores this state if it has no vouchers.
+    #[must_use]
+    pub fn state_digest(&self) -> Digest {
+        state_digest(&self.origin, &self.state.digest())
+    }
+
+    /// The public keys of [`Self::custody`].
+    #[must_use]
+    pub fn custodians(&self) -> &[Custodian] {
+        self.state.rules.as_ref().map_or(&[], |rules| &rules.snapshot.custodians)
     }
 
     /// The custodians that were in force at the last change of rules in the chain.
@@ -136,6 +187,12 @@ impl Dealings {
         }
     }
 
+    /// What the voters of a strict cluster vouch for.
+    #[must_use]
+    pub fn summary(&self) -> SetSummary {
+        SetSummary::new(&self.part.certificate.core, self.report().digest)
+    }
+
     /// Checks everything that needs no private key, against the members and the state of its cluster.
     ///
     /// # Errors
@@ -165,9 +222,41 @@ impl Dealings {
     }
 }
 
+/// The file of a set of dealings. In a strict cluster it has the voters' proof, since whoever breaks the curve can forge
+/// a certificate, and dealings that fit it.
+pub type DealingsFile = Vouched<Dealings, VoterProof>;
+
+impl DealingsFile {
+    /// Does what [`Dealings::verify`] does, and checks the proof that a strict cluster's set needs.
+    ///
+    /// # Errors
+    /// `verification_failed` with the cause.
+    pub fn verify(&self, followed: &Followed, state: &Increment) -> Result<(), Refusal> {
+        self.value.verify(followed, state)?;
+        if followed.voucher_scope().is_some() && !self.is_vouched(followed) {
+            return unverified(format!(
+                "no majority of the voters vouches for the dealings of {}",
+                self.value.part.label()
+            ));
+        }
+        Ok(())
+    }
+
+    /// Whether a majority of the voters vouches for the set.
+    #[must_use]
+    pub fn is_vouched(&self, followed: &Followed) -> bool {
+        self.proof.as_ref().is_some_and(|proof| {
+            matches!(&proof.statement, VoterStatement::Dealings(sets) if sets.contains(&self.value.summary()))
+                && proof.holds(followed)
+        })
+    }
+}
+
 /// A custodian's private key, for opening many dealings.
 pub struct CustodianKey<'a> {
     identity: &'a Identity,
+    /// The plain and the committing identity of its seed. Sets may be dealt to either.
+    public_keys: [PublicKey; 2],
     opening: OpeningKey,
     sealing: SealingKey,
 }
@@ -188,17 +277,17 @@ impl<'a> CustodianKey<'a> {
     #[must_use]
     pub fn new(identity: &'a Identity) -> Self {
         let opening = OpeningKey::from_seed(identity.expose_seed());
-        Self { identity, sealing: opening.public(), opening }
+        let public_keys =
+            [Strictness::Off, Strictness::Strict].map(|kind| kind.identity(identity.expose_seed()).public());
+        Self { identity, public_keys, sealing: opening.public(), opening }
     }
 
     /// This custodian's place in `custody`, if it is one of those custodians.
     #[must_use]
     pub fn seat(&self, custody: &Custody) -> Option<Seat> {
         let (number, name, fingerprint) = custody.numbered().find(|(_, name, fingerprint)| {
-            let name = Name::clone(name);
-            let identity = self.identity.public();
-            let sealing = self.sealing.clone();
-            Custodian { name, identity, sealing }.fingerprint() == **fingerprint
+            let with = |identity| Custodian { name: Name::clone(name), identity, sealing: self.sealing.clone() };
+            self.public_keys.into_iter().any(|identity| with(identity).fingerprint() == **fingerprint)
         })?;
         Some(Seat { number, name: name.clone(), fingerprint: *fingerprint })
     }
@@ -239,11 +328,24 @@ impl<'a> CustodianKey<'a> {
         Resharing { base, dealings }.receive_in_custody(&target, seat.number, &self.opening)
     }
 
-    /// Signs that this custodian's subshares in some sets are valid.
-    #[must_use]
-    pub fn receipts(&self, cluster: ClusterId, seat: &Seat, sets: &[(VersionId, Digest)]) -> Receipts {
-        let sign = |batch: &[_]| DealingsReceipt::new(&cluster, seat.fingerprint, batch.to_vec(), self.identity);
-        Receipts { cluster, batches: sets.chunks(BATCH).map(sign).collect() }
+    /// Signs that this custodian's subshares in some sets are valid. A committing identity vouches for each batch.
+    ///
+    /// # Errors
+    /// `internal` if a voucher cannot be made.
+    pub fn receipts(
+        &self,
+        cluster: ClusterId,
+        seat: &Seat,
+        sets: &[(VersionId, Digest)],
+    ) -> Result<Vouched<Receipts>, Refusal> {
+        let mut batches = Vec::new();
+        let mut vouchers = Vouchers::default();
+        for batch in sets.chunks(BATCH) {
+            let receipt = DealingsReceipt::new(&cluster, seat.fingerprint, batch.to_vec(), self.identity);
+            vouchers.merge(&Vouchers::of_own(self.identity, &cluster, &receipt.signature)?);
+            batches.push(receipt);
+        }
+        Ok(Vouched::new(Receipts { cluster, batches }, vouchers))
     }
 }
 

@@ -2,6 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use crate::api::voters::Assurance;
+use crate::base::identity::voucher::Vouchers;
+use crate::format::v5::strictness::Strictness;
+use crate::format::v5::vouched::Vouched;
 use rand_core::{CryptoRng, RngCore};
 
 use super::archive::{SignedManifest, VerifiedArchive};
@@ -58,9 +62,19 @@ impl Invitation {
     /// `source`.
     ///
     /// # Errors
-    /// `verification_failed` with the cause.
+    /// `verification_failed` with the cause. A strict cluster's invitation always fails here, since it needs vouchers.
     pub fn accept(&self, fingerprint: &ClusterId, source: &ClusterId) -> Result<Accepted<'_>, Refusal> {
+        self.accept_vouched(fingerprint, source, &Vouchers::default())
+    }
+
+    fn accept_vouched(
+        &self,
+        fingerprint: &ClusterId,
+        source: &ClusterId,
+        vouchers: &Vouchers,
+    ) -> Result<Accepted<'_>, Refusal> {
         let Self { genesis, restore, terms, keys } = self;
+        let strictness = Strictness::of(genesis);
         // The invitation's own id is not shown: it must be learned from somebody trusted, not copied from an error.
         if genesis.cluster_id() != *fingerprint {
             return unverified("the invitation is not from the cluster with this fingerprint: do not deal to it");
@@ -78,14 +92,19 @@ impl Invitation {
                 genesis.members.get(node).zip(keys.get(node)).filter(|(member, OneTimeKey { key, signature })| {
                     member.key.verifies_tagged(ONE_TIME_KEY, fingerprint, &joined!(restore, terms, key), signature)
                 });
-            let Some((_, one_time)) = signed else {
+            let Some((member, one_time)) = signed else {
                 return unverified(format!(
                     "the invitation was altered: node {node} of the new cluster did not sign it"
                 ));
             };
+            if strictness.is_strict() && !vouchers.cover(&(*fingerprint).into(), member.key, one_time.signature) {
+                return unverified(format!(
+                    "the new cluster is strict, and its node {node} does not vouch for the invitation"
+                ));
+            }
             recipients.keys.insert(*node, one_time.key.clone());
         }
-        Ok(Accepted { terms, recipients })
+        Ok(Accepted { terms, recipients, strictness })
     }
 
     /// Describes who will receive the keys.
@@ -106,14 +125,37 @@ impl Invitation {
     }
 }
 
+impl Vouched<Invitation> {
+    /// Does what [`Invitation::accept`] does, also for a strict cluster.
+    ///
+    /// # Errors
+    /// `verification_failed` with the cause.
+    pub fn accept(&self, fingerprint: &ClusterId, source: &ClusterId) -> Result<Accepted<'_>, Refusal> {
+        self.value.accept_vouched(fingerprint, source, &self.proof.clone().unwrap_or_default())
+    }
+}
+
 /// An invitation that a dealer has checked.
 #[derive(Debug)]
 pub struct Accepted<'a> {
     pub(super) terms: &'a Terms,
     pub(super) recipients: Recipients,
+    pub(super) strictness: Strictness,
 }
 
 impl Accepted<'_> {
+    /// Refuses to give a strict cluster's keys to one that is not. Any release may change this.
+    ///
+    /// # Errors
+    /// `verification_failed`.
+    #[doc(hidden)]
+    pub fn check_source(&self, source: Assurance) -> Result<(), Refusal> {
+        if source.is_vouched() && !self.strictness.is_strict() {
+            return unverified("these keys are of a strict cluster, and go only to one that was created with --strict");
+        }
+        Ok(())
+    }
+
     /// Deals a share of `base` to the new cluster. `old` is the key's threshold in the cluster that it comes from.
     ///
     /// # Errors
@@ -144,6 +186,7 @@ impl Accepted<'_> {
         rng: &mut (impl RngCore + CryptoRng),
         progress: &mut dyn FnMut(),
     ) -> Result<Handover, Refusal> {
+        self.check_source(verified.assurance())?;
         let archive = verified.archive();
         let dealer = verified.custodian(key)?.0;
         let mut dealings = Vec::new();

@@ -11,13 +11,18 @@ use super::archive::SignedManifest;
 use super::folder::{Chain, StateFile};
 use super::handover::Accepted;
 use super::later::LaterChanges;
+use super::saved::Basis;
 use super::saved::{Provenance, SavedState};
 use crate::base::error::Refusal;
 use crate::base::id::{ClusterId, Digest, Name, NodeId};
+use crate::base::identity::voucher::Vouchers;
 use crate::base::identity::{Identity, PublicKey, Signature, tagged_hash};
-use crate::base::wire::{decode, encode};
+use crate::base::wire::{Wire as _, decode, encode, joined};
+use crate::command::membership::Followed;
+use crate::command::membership::vouched::chain_vouchers;
 use crate::format::v1::certificate::CertificateCore;
 use crate::format::v2::backup::{Origin, VersionId, unverified};
+use crate::format::v5::vouched::Vouched;
 use crate::sharing::escrow::dealing::Dealing;
 use crate::state::backup::increment::Increment;
 use crate::state::backup::snapshot::Lineage;
@@ -162,14 +167,26 @@ impl HandoverWriter {
         self.places.len()
     }
 
-    /// Signs the index, which ends the file.
-    #[must_use]
-    pub fn finish(self, accepted: &Accepted<'_>, dealer: Dealer, key: &Identity) -> Vec<u8> {
+    /// Signs the index, which ends the file. `vouchers` are those that the dealer's state needs and does not hold.
+    ///
+    /// # Errors
+    /// `internal` if a voucher cannot be made.
+    pub fn finish(
+        self,
+        accepted: &Accepted<'_>,
+        dealer: Dealer,
+        key: &Identity,
+        mut vouchers: Vouchers,
+    ) -> Result<Vec<u8>, Refusal> {
+        let source = &accepted.terms.source;
         let mut bytes = encode(&Index { restore: accepted.recipients.context, dealer, places: self.places });
-        let signature = key.sign_tagged(INDEX, &accepted.terms.source, tagged_hash(INDEX, &bytes).as_bytes());
-        bytes.extend(signature.as_bytes());
+        let signature = key.sign_tagged(INDEX, source, tagged_hash(INDEX, &bytes).as_bytes());
+        if accepted.strictness.is_strict() {
+            vouchers.merge(&Vouchers::of_own(key, source, &signature)?);
+        }
+        bytes.extend(joined!(Vouched::new(signature, vouchers)));
         bytes.extend((bytes.len() as u64).to_be_bytes());
-        bytes
+        Ok(bytes)
     }
 }
 
@@ -182,55 +199,92 @@ pub fn verify_index(
     restore: &Digest,
     source: &ClusterId,
 ) -> Result<(String, SavedState, Places), Refusal> {
-    let parts = bytes.split_last_chunk().and_then(|(index, signature)| Some((index, decode(index).ok()?, signature)));
-    let Some((encoded, Index { restore: made_for, dealer, places }, signature)) = parts else {
+    let Ok((index, signed)) = decode::<(Index, Vouched<Signature>)>(bytes) else {
         return unverified("it is damaged or incomplete");
     };
+    let digest = tagged_hash(INDEX, bytes.strip_suffix(joined!(signed).as_slice()).unwrap_or_default());
+    let (signature, vouchers) = signed.into_parts();
+    let Index { restore: made_for, dealer, places } = index;
     if made_for != *restore {
         return unverified("it was made for another restore: deal again, with the current invitation");
     }
-    let (name, identity, state) = match dealer {
-        Dealer::Custodian { name, identity, files, later } => {
-            let mut files = files.into_iter();
-            let mut chain = files.next().map_or_else(|| unverified("it has no snapshot"), Chain::new)?;
-            files.try_for_each(|part| chain.extend(part))?;
-            let mut state = SavedState::of_increment(chain.origin, chain.state, Provenance::Folder)?;
-            later.iter().try_for_each(LaterChanges::check)?;
-            later.iter().try_for_each(|later| later.verify_evidence(&chain.origin))?;
-            state.later = later;
-            // Some versions may be dealt only to earlier custodians. The voters vouch for the state and every share is
-            // checked against its public key, so such a dealer can only add warnings and reserve names.
-            let is_known =
-                state.snapshot.custodians.iter().any(|known| (&known.name, known.identity) == (&name, identity));
-            let title = if is_known { "custodian" } else { "unlisted custodian" };
-            (format!("{title} `{name}`"), identity, state)
-        }
-        Dealer::Node { node, lineage, origin, term, state } => {
-            let followed = lineage.follow()?;
-            let Some(member) = followed.member(node).filter(|_| followed.cluster() == origin.cluster) else {
-                return unverified("it is not signed by a node of the old cluster");
-            };
-            let state = SavedState::of_increment(origin, state, Provenance::Directory { term })?;
-            (format!("old node `{}`", member.name), member.key, state)
-        }
-        Dealer::File { custodian, lineage, signed, state } => {
-            signed.verify_digest(&lineage.follow()?, &state.digest())?;
-            let state = SavedState::of_increment(signed.manifest.origin, state, Provenance::of_file(&signed.manifest))?;
-            let Some((_, known)) = state.snapshot.numbered_custodians().find(|(number, _)| *number == custodian) else {
-                return unverified("it is not signed by a custodian of the old cluster");
-            };
-            (format!("custodian `{}`", known.name), known.identity, state)
-        }
-    };
+    let Signer { name, identity, is_listed, mut state } = dealer.verify(&vouchers)?;
     if state.origin.cluster != *source {
         return unverified(format!("it holds keys of cluster {}, not of {source}", state.origin.cluster));
     }
-    let signature = Signature::from_bytes(*signature);
-    if !identity.verifies_tagged(INDEX, source, tagged_hash(INDEX, encoded).as_bytes(), &signature) {
+    if !identity.verifies_tagged(INDEX, source, digest.as_bytes(), &signature) {
         return unverified("it is damaged, or not signed by its dealer");
     }
+    let is_vouched =
+        |followed: &Followed| followed.voucher_scope().is_some_and(|scope| vouchers.cover(scope, identity, signature));
+    // Whoever breaks the curve can deal any curve key as an unlisted custodian, with a PRF key of its choice.
+    state.basis.strict_chain.take_if(|followed| !is_listed || !is_vouched(followed));
+    state.basis.dealer = Some(identity);
     if places.values().flatten().any(|place| place.length > DEALT_BYTES) {
         return unverified(format!("a dealing has at most {DEALT_BYTES} bytes"));
     }
     Ok((name, state, places))
+}
+
+/// A dealer whose state is verified.
+struct Signer {
+    name: String,
+    identity: PublicKey,
+    /// Whether that state names the dealer.
+    is_listed: bool,
+    state: SavedState,
+}
+
+impl Dealer {
+    fn verify(self, vouchers: &Vouchers) -> Result<Signer, Refusal> {
+        match self {
+            Self::Custodian { name, identity, files, later } => {
+                let mut files = files.into_iter();
+                let mut chain = files.next().map_or_else(|| unverified("it has no snapshot"), Chain::new)?;
+                files.try_for_each(|part| chain.extend(part))?;
+                let mut links = chain_vouchers(&chain.followed);
+                links.merge(vouchers);
+                later.iter().try_for_each(LaterChanges::check)?;
+                later.iter().try_for_each(|later| later.verify_evidence(&chain.origin, &links))?;
+                let basis = Basis::new(chain.followed, &chain.origin, &chain.state.digest());
+                let mut state =
+                    SavedState::of_increment(chain.origin, chain.state, Provenance::Folder)?.with_basis(basis);
+                state.later = later;
+                // Some versions may be dealt only to earlier custodians. The voters vouch for the state and every share
+                // is checked against its public key, so such a dealer can only add warnings and reserve names.
+                let mut custodians = state.snapshot.custodians.iter();
+                let is_listed = custodians.any(|known| (&known.name, known.identity) == (&name, identity));
+                let title = if is_listed { "custodian" } else { "unlisted custodian" };
+                Ok(Signer { name: format!("{title} `{name}`"), identity, is_listed, state })
+            }
+            Self::Node { node, lineage, origin, term, state } => {
+                let followed = lineage.follow_vouched(vouchers)?;
+                let Some(member) = followed.member(node).filter(|_| followed.cluster() == origin.cluster).cloned()
+                else {
+                    return unverified("it is not signed by a node of the old cluster");
+                };
+                let basis = Basis::new(followed, &origin, &state.digest());
+                let state = SavedState::of_increment(origin, state, Provenance::Directory { term })?.with_basis(basis);
+                Ok(Signer { name: format!("old node `{}`", member.name), identity: member.key, is_listed: true, state })
+            }
+            Self::File { custodian, lineage, signed, state } => {
+                let followed = lineage.follow_vouched(vouchers)?;
+                signed.verify_digest(&followed, &state.digest(), vouchers)?;
+                let manifest = &signed.manifest;
+                let basis = Basis::new(followed, &manifest.origin, &manifest.snapshot);
+                let state =
+                    SavedState::of_increment(manifest.origin, state, Provenance::of_file(manifest))?.with_basis(basis);
+                let Some((_, known)) = state.snapshot.numbered_custodians().find(|(number, _)| *number == custodian)
+                else {
+                    return unverified("it is not signed by a custodian of the old cluster");
+                };
+                Ok(Signer {
+                    name: format!("custodian `{}`", known.name),
+                    identity: known.identity,
+                    is_listed: true,
+                    state,
+                })
+            }
+        }
+    }
 }

@@ -7,6 +7,7 @@ use super::folder::StateFile;
 use crate::base::collect::CollectMap as _;
 use crate::base::error::Refusal;
 use crate::base::id::{KeyVersion, Name};
+use crate::base::identity::voucher::Vouchers;
 use crate::command::request::{RestoreStep, RevertedFor};
 use crate::format::v2::backup::{Origin, unverified};
 use crate::model::lifecycle::KeyState;
@@ -168,9 +169,9 @@ impl LaterChanges {
     }
 
     /// Checks that a majority of the voters signed each file that revokes certificates, after the restored state.
-    pub(super) fn verify_evidence(&self, restored: &Origin) -> Result<(), Refusal> {
+    pub(super) fn verify_evidence(&self, restored: &Origin, links: &Vouchers) -> Result<(), Refusal> {
         for file in &self.revoking_files {
-            file.verify()?;
+            file.verify(links)?;
             let Origin { cluster, index, .. } = file.manifest.origin;
             if cluster != restored.cluster || index <= restored.index {
                 return unverified("its revoked certificates are not from a later state of the same cluster");

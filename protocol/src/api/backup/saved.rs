@@ -5,9 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::certificates::Lists;
 use super::handover::Source;
 use super::later::LaterChanges;
+use crate::api::voters::Assurance;
 use crate::base::collect::CollectMap as _;
 use crate::base::error::Refusal;
 use crate::base::id::{Digest, KeyId, KeyVersion};
+use crate::base::identity::{PublicKey, tagged_hash};
+use crate::base::wire::{Wire as _, joined};
+use crate::command::membership::Followed;
 use crate::command::request::{LostSchedule, RestoreStep};
 use crate::format::v2::backup::{Manifest, Origin, VersionId, unverified};
 use crate::model::lifecycle::KeyState;
@@ -42,6 +46,36 @@ impl Provenance {
     }
 }
 
+/// The digest that names a saved state, given the digest of its snapshot or increment.
+#[must_use]
+pub fn state_digest(origin: &Origin, content: &Digest) -> Digest {
+    tagged_hash("symbolon/saved-state/v1", &joined!(origin, content))
+}
+
+/// Why a strict cluster may believe a state (`docs/spec/strict.md`, Restores).
+#[derive(Debug, Clone, Default)]
+pub struct Basis {
+    /// The memberships of the state's cluster, if that was strict and the dealer vouches for its handover.
+    pub strict_chain: Option<Followed>,
+    /// The state's [`state_digest`].
+    pub digest: Option<Digest>,
+    /// The identity that signed the handover, if that is an indexed one.
+    pub dealer: Option<PublicKey>,
+}
+
+impl Basis {
+    pub(super) fn new(followed: Followed, origin: &Origin, content: &Digest) -> Self {
+        let strict_chain = Some(followed).filter(|followed| followed.voucher_scope().is_some());
+        Self { strict_chain, digest: Some(state_digest(origin, content)), dealer: None }
+    }
+
+    /// What the state and its handover rest on.
+    #[must_use]
+    pub fn assurance(&self) -> Assurance {
+        self.strict_chain.as_ref().map_or(Assurance::Curve, Assurance::of)
+    }
+}
+
 /// The state of a lost cluster.
 #[derive(Debug, Clone)]
 pub struct SavedState {
@@ -53,6 +87,8 @@ pub struct SavedState {
     pub supplement: Supplement,
     /// The kind of backup that the state comes from.
     pub provenance: Provenance,
+    /// Why a strict cluster may believe it.
+    pub basis: Basis,
     /// The changes that followed this state, if its dealer chose an earlier state than the newest.
     pub later: Option<LaterChanges>,
     /// Whether the custodians changed after this state.
@@ -67,7 +103,18 @@ impl From<Source> for SavedState {
         let provenance =
             backup.map_or(Provenance::Directory { term: 0 }, |signed| Provenance::of_file(&signed.manifest));
         let (supplement, staged, losses) = Default::default();
-        Self { origin, snapshot, supplement, provenance, later: None, has_outdated_custodians: false, staged, losses }
+        let basis = Basis { digest: Some(state_digest(&origin, &snapshot.digest())), ..Basis::default() };
+        Self {
+            origin,
+            snapshot,
+            supplement,
+            provenance,
+            basis,
+            later: None,
+            has_outdated_custodians: false,
+            staged,
+            losses,
+        }
     }
 }
 
@@ -147,11 +194,16 @@ impl SavedState {
             snapshot,
             supplement,
             provenance,
+            basis: Basis::default(),
             later: None,
             has_outdated_custodians: false,
             staged: all_staged,
             losses,
         })
+    }
+
+    pub(super) fn with_basis(self, basis: Basis) -> Self {
+        Self { basis, ..self }
     }
 
     /// An updater for the snapshot and its supplement.
@@ -164,6 +216,11 @@ impl SavedState {
         if self.has_outdated_custodians {
             self.updater().forget_custodians();
         }
+    }
+
+    /// Drops the custodians, because they may have no ML-DSA keys.
+    pub fn drop_custodians(&mut self) {
+        self.updater().forget_custodians();
     }
 
     /// Lists what is lost and undone, and reserves the names of the keys that this state lacks.

@@ -48,24 +48,44 @@ impl Opening {
         Scalar::from_bytes_mod_order_wide(&wide_hash("symbolon/identity/tweak/v1", &[&self.inner, &self.ml_dsa]))
     }
 
+    /// The public key that commits to these keys. `None` if A0 is no point.
+    #[must_use]
+    pub fn commitment(&self) -> Option<PublicKey> {
+        let inner = CompressedEdwardsY(self.inner).decompress()?;
+        Some(PublicKey((inner + EdwardsPoint::mul_base(&self.tweak())).compress().0))
+    }
+
     /// Whether `identity` is the commitment to these keys.
     #[must_use]
     pub fn opens(&self, identity: &PublicKey) -> bool {
-        let commitment = |inner| inner + EdwardsPoint::mul_base(&self.tweak());
-        CompressedEdwardsY(self.inner).decompress().is_some_and(|inner| commitment(inner).compress().0 == identity.0)
+        self.commitment() == Some(*identity)
     }
 }
 
 /// Creates the committing identity of a seed. It shares no secret with [`Identity::from_seed`] of the same seed.
 #[must_use]
 pub fn committing_identity(seed: &[u8; 32]) -> Identity {
-    CommittingKey::expand(seed, MlDsaKey::hedged)
+    CommittingKey::expand(seed, MlDsaKey::hedged).into_identity()
+}
+
+/// A node's identity, able to vouch. A plain one keeps its public key and its signatures, and vouches with the ML-DSA
+/// key of its seed's committing identity, which counts once a switch has bound it. Never store the result: its file
+/// would name the wrong kind.
+#[must_use]
+pub fn vouching_identity(node: &Identity) -> Identity {
+    CommittingKey::bind(node, MlDsaKey::hedged)
+}
+
+/// Like [`vouching_identity`], but its vouchers draw no randomness. For the simulator.
+#[must_use]
+pub fn reproducible_vouching_identity(node: &Identity) -> Identity {
+    CommittingKey::bind(node, MlDsaKey::deterministic)
 }
 
 /// Like [`committing_identity`], but its vouchers draw no randomness. For the simulator and for test vectors.
 #[must_use]
 pub fn reproducible_identity(seed: &[u8; 32]) -> Identity {
-    CommittingKey::expand(seed, MlDsaKey::deterministic)
+    CommittingKey::expand(seed, MlDsaKey::deterministic).into_identity()
 }
 
 /// What an attacker who breaks the curve has of an identity: its scalar, and nothing else of its seed. The signatures
@@ -80,7 +100,7 @@ pub fn forging_identity(victim: &Identity) -> Identity {
     let seed = Zeroizing::new(*victim.public().as_bytes());
     let ml_dsa = MlDsaKey::deterministic(&seed);
     let opening = Opening { inner: *seed, ml_dsa: ml_dsa.public() };
-    CommittingKey::assemble(seed, ExpandedSecretKey { scalar, hash_prefix: [0; 32] }, ml_dsa, opening)
+    CommittingKey::assemble(seed, ExpandedSecretKey { scalar, hash_prefix: [0; 32] }, ml_dsa, opening).into_identity()
 }
 
 /// A signature that its identity is known to have made, which is more than that it verifies.
@@ -103,6 +123,8 @@ pub struct CommittingKey {
     seed: Zeroizing<[u8; 32]>,
     curve: ExpandedSecretKey,
     public: VerifyingKey,
+    /// The key that commits to `opening`. It differs from `public` only for a node that a switch has bound.
+    commitment: PublicKey,
     pub(super) ml_dsa: MlDsaKey,
     opening: Opening,
     /// The latest signatures that need a voucher, oldest first.
@@ -111,7 +133,7 @@ pub struct CommittingKey {
 impl_fmt!(Debug for CommittingKey, |this| "CommittingKey({}, secret not shown)", this.public());
 
 impl CommittingKey {
-    fn expand(seed: &[u8; 32], expand_ml_dsa: fn(&[u8; 32]) -> MlDsaKey) -> Identity {
+    fn expand(seed: &[u8; 32], expand_ml_dsa: fn(&[u8; 32]) -> MlDsaKey) -> Self {
         let ml_dsa = expand_ml_dsa(&derive("symbolon/identity/ml-dsa/v1", seed));
         let inner =
             Zeroizing::new(Scalar::from_bytes_mod_order_wide(&wide_hash("symbolon/identity/scalar/v1", &[seed])));
@@ -121,9 +143,24 @@ impl CommittingKey {
         Self::assemble(Zeroizing::new(*seed), curve, ml_dsa, opening)
     }
 
-    fn assemble(seed: Zeroizing<[u8; 32]>, curve: ExpandedSecretKey, ml_dsa: MlDsaKey, opening: Opening) -> Identity {
-        let key = Self { seed, public: VerifyingKey::from(&curve), curve, ml_dsa, opening, made: Mutex::default() };
-        Identity(Secret::Committing(Arc::new(key)))
+    fn assemble(seed: Zeroizing<[u8; 32]>, curve: ExpandedSecretKey, ml_dsa: MlDsaKey, opening: Opening) -> Self {
+        let public = VerifyingKey::from(&curve);
+        Self { seed, public, commitment: PublicKey(public.to_bytes()), curve, ml_dsa, opening, made: Mutex::default() }
+    }
+
+    fn bind(node: &Identity, expand_ml_dsa: fn(&[u8; 32]) -> MlDsaKey) -> Identity {
+        match &node.0 {
+            Secret::Committing(key) => Identity(Secret::Committing(Arc::clone(key))),
+            Secret::Plain(key) => {
+                let curve = ExpandedSecretKey::from(key.as_bytes());
+                Self { curve, public: key.verifying_key(), ..Self::expand(key.as_bytes(), expand_ml_dsa) }
+                    .into_identity()
+            }
+        }
+    }
+
+    fn into_identity(self) -> Identity {
+        Identity(Secret::Committing(Arc::new(self)))
     }
 
     /// The secrets of an identity, if it is committing.
@@ -145,7 +182,13 @@ impl CommittingKey {
         PublicKey(self.public.to_bytes())
     }
 
-    /// The keys that the public key commits to.
+    /// The key that commits to the ML-DSA key.
+    #[must_use]
+    pub const fn commitment(&self) -> PublicKey {
+        self.commitment
+    }
+
+    /// The keys that [`Self::commitment`] commits to.
     #[must_use]
     pub const fn opening(&self) -> &Opening {
         &self.opening

@@ -1,6 +1,6 @@
 //! What protects each kind of signature in a strict cluster (`docs/spec/strict.md`, Kinds of signature).
 
-use self::Protection::{Direct, Refused, Unprotected, Vouched};
+use self::Protection::{Direct, Unprotected, Vouched};
 
 /// How a strict cluster treats a kind of signature, which an attacker who breaks the curve can forge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -11,8 +11,6 @@ pub(crate) enum Protection {
     Direct,
     /// A forgery harms nothing that a strict cluster protects.
     Unprotected,
-    /// A strict cluster refuses whatever needs it.
-    Refused,
 }
 
 /// Every domain in which an identity signs.
@@ -36,6 +34,14 @@ pub(crate) const KINDS: &[(&str, Protection)] = &[
     ("symbolon/connection/v1", Vouched),
     ("symbolon/evaluate/offer/v1", Vouched),
     ("symbolon/evaluate/agreement/v1", Vouched),
+    ("symbolon/restore-key/v1", Vouched),
+    ("symbolon/handover-index/v1", Vouched),
+    ("symbolon/backup-manifest/v1", Vouched),
+    ("symbolon/backup-receipt/v1", Vouched),
+    ("symbolon/increment-manifest/v1", Vouched),
+    ("symbolon/dealings-receipt/v1", Vouched),
+    ("symbolon/voters/v1", Vouched),
+    ("symbolon/import/offer/v1", Direct),
     ("symbolon/generate/v1", Direct),
     ("symbolon/subshare/v1", Direct),
     ("symbolon/commitment/v1", Unprotected),
@@ -45,14 +51,8 @@ pub(crate) const KINDS: &[(&str, Protection)] = &[
     ("symbolon/enrolment/v1", Unprotected),
     ("symbolon/session-key/v1", Unprotected),
     ("symbolon/attestation/v1", Unprotected),
-    ("symbolon/import/offer/v1", Refused),
-    ("symbolon/restore-key/v1", Refused),
-    ("symbolon/handover/v1", Refused),
-    ("symbolon/handover-index/v1", Refused),
-    ("symbolon/backup-manifest/v1", Refused),
-    ("symbolon/backup-receipt/v1", Refused),
-    ("symbolon/increment-manifest/v1", Refused),
-    ("symbolon/dealings-receipt/v1", Refused),
+    ("symbolon/binding/v1", Unprotected),
+    ("symbolon/handover/v1", Unprotected),
 ];
 
 pub(super) fn protection_of(tag: &str) -> Option<Protection> {
@@ -71,7 +71,7 @@ mod tests {
     #[test]
     fn the_specification_has_every_kind_as_the_table_does() {
         let mut specified = BTreeSet::new();
-        for protection in [Vouched, Direct, Unprotected, Refused] {
+        for protection in [Vouched, Direct, Unprotected] {
             let rows = SPECIFICATION.lines().filter_map(|line| line.strip_prefix(&format!("| {protection:?} |")));
             let domains =
                 rows.filter_map(|row| row.split('|').next()).flat_map(|cell| cell.split('`').skip(1).step_by(2));

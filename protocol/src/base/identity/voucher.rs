@@ -10,7 +10,8 @@ use std::sync::{Arc, OnceLock};
 
 use super::committing::{CommittingKey, Opening, OwnSignature};
 use super::ml_dsa::{self, SIGNATURE_BYTES};
-use super::{PublicKey, Signature, tagged_hash, tagged_preimage};
+use super::scope::VoucherScope;
+use super::{Identity, PublicKey, Signature, tagged_hash, tagged_preimage};
 use crate::base::error::{Detail, ErrorCode, Refusal};
 use crate::base::id::ClusterId;
 use crate::base::memo::Memo;
@@ -88,13 +89,22 @@ impl From<VoucherError> for Refusal {
     }
 }
 
+/// Whose voucher is expected.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Subject {
+    identity: PublicKey,
+    /// The key that must commit to the voucher's ML-DSA key.
+    commitment: PublicKey,
+    cluster: ClusterId,
+}
+
 /// Some of an identity's Ed25519 signatures, signed with the ML-DSA key that its public key commits to.
 pub struct Voucher {
     opening: Opening,
     signatures: BTreeSet<Signature>,
     ml_dsa_signature: [u8; SIGNATURE_BYTES],
-    /// The result of its first check, with the identity and cluster of that check. It is not encoded.
-    checked: OnceLock<((PublicKey, ClusterId), Result<(), VoucherError>)>,
+    /// The result of its first check, with the subject of that check. It is not encoded.
+    checked: OnceLock<(Subject, Result<(), VoucherError>)>,
 }
 impl_fmt!(Debug for Voucher, |this| "Voucher({} signatures)", this.signatures.len());
 
@@ -138,7 +148,7 @@ impl Voucher {
         let signatures = own.iter().map(|own| own.signature).collect();
         let message = message(&identity, cluster, &signatures)?;
         let ml_dsa_signature = key.ml_dsa.sign(&message).ok_or(VoucherError::Library)?;
-        let checked = OnceLock::from(((identity, *cluster), Ok(())));
+        let checked = OnceLock::from((Subject { identity, commitment: key.commitment(), cluster: *cluster }, Ok(())));
         Ok(Arc::new(Self { opening: key.opening().clone(), signatures, ml_dsa_signature, checked }))
     }
 
@@ -152,23 +162,25 @@ impl Voucher {
     ///
     /// # Errors
     /// [`VoucherError::OtherIdentity`], [`VoucherError::SignatureCount`] and [`VoucherError::Invalid`].
-    pub fn verify(&self, identity: &PublicKey, cluster: &ClusterId) -> Result<(), VoucherError> {
-        if let Some((_, result)) = self.checked.get().filter(|(subject, _)| *subject == (*identity, *cluster)) {
+    pub fn verify(&self, identity: &PublicKey, scope: &VoucherScope) -> Result<(), VoucherError> {
+        let subject =
+            Subject { identity: *identity, commitment: scope.commitment_of(identity), cluster: *scope.cluster() };
+        if let Some((_, result)) = self.checked.get().filter(|(checked, _)| *checked == subject) {
             return *result;
         }
-        let id = tagged_hash(TAG, &joined!(identity, cluster, self));
+        let id = tagged_hash(TAG, &joined!(identity, subject.commitment, subject.cluster, self));
         let mut result = Ok(());
         VERIFIED.get_or_compute(id.as_bytes(), || {
-            result = self.verify_anew(identity, cluster);
+            result = self.verify_anew(&subject);
             result.ok()
         });
-        self.checked.get_or_init(|| ((*identity, *cluster), result));
+        self.checked.get_or_init(|| (subject, result));
         result
     }
 
-    fn verify_anew(&self, identity: &PublicKey, cluster: &ClusterId) -> Result<(), VoucherError> {
+    fn verify_anew(&self, Subject { identity, commitment, cluster }: &Subject) -> Result<(), VoucherError> {
         let message = message(identity, cluster, &self.signatures)?;
-        if !self.opening.opens(identity) {
+        if !self.opening.opens(commitment) {
             return Err(VoucherError::OtherIdentity);
         }
         let is_valid = ml_dsa::verifies(&self.opening.ml_dsa, &message, &self.ml_dsa_signature);
@@ -194,6 +206,16 @@ pub struct Vouchers(Vec<Arc<Voucher>>);
 wire_newtype!(Vouchers, |vouchers: Vec<Arc<Voucher>>| Ok(Self(vouchers)));
 
 impl Vouchers {
+    /// The voucher for a signature that an identity has just made. There is none unless the identity is committing.
+    ///
+    /// # Errors
+    /// As [`Voucher::new`].
+    pub fn of_own(identity: &Identity, cluster: &ClusterId, signature: &Signature) -> Result<Self, VoucherError> {
+        let Some(key) = CommittingKey::of(identity) else { return Ok(Self::default()) };
+        let own = key.claim(signature).ok_or(VoucherError::ForeignSignature)?;
+        Voucher::new(key, cluster, &[own]).map(Self::from)
+    }
+
     /// Decodes a field of a client's call or of its reply, which is empty if there are none.
     ///
     /// # Errors
@@ -249,23 +271,23 @@ impl Vouchers {
 
     /// The valid voucher for a signature. Only the first that lists it is tried.
     #[must_use]
-    pub fn find(&self, cluster: &ClusterId, Signed { signer, signature }: &Signed) -> Option<&Arc<Voucher>> {
+    pub fn find(&self, scope: &VoucherScope, Signed { signer, signature }: &Signed) -> Option<&Arc<Voucher>> {
         let first = self.first_listing(signature)?;
-        first.verify(signer, cluster).is_ok().then_some(first)
+        first.verify(signer, scope).is_ok().then_some(first)
     }
 
     /// Whether a signature is vouched for.
     #[must_use]
-    pub fn cover(&self, cluster: &ClusterId, signer: PublicKey, signature: Signature) -> bool {
-        self.find(cluster, &Signed { signer, signature }).is_some()
+    pub fn cover(&self, scope: &VoucherScope, signer: PublicKey, signature: Signature) -> bool {
+        self.find(scope, &Signed { signer, signature }).is_some()
     }
 
     /// The valid vouchers for these signatures, in the order of their first use.
     ///
     /// # Errors
     /// `bad_signature` if one has none.
-    pub fn select(&self, cluster: &ClusterId, signatures: &[Signed]) -> Result<Self, Refusal> {
-        signatures.iter().map(|signed| self.find(cluster, signed).ok_or_else(|| signed.unvouched())).collect()
+    pub fn select(&self, scope: &VoucherScope, signatures: &[Signed]) -> Result<Self, Refusal> {
+        signatures.iter().map(|signed| self.find(scope, signed).ok_or_else(|| signed.unvouched())).collect()
     }
 }
 

@@ -12,9 +12,12 @@ impl Membership {
     /// Whether `signer` may sign a link for `action`. An administrator may sign any, an operator only changes of nodes.
     #[must_use]
     pub fn accepts(&self, signer: &PublicKey, action: &Action) -> bool {
-        let is_administrator = self.administrators.values().any(|key| key == signer);
         let is_operator = self.operators.values().any(|key| key == signer);
-        is_administrator || (is_operator && action.properties().about == About::Members)
+        self.is_administrator(signer) || (is_operator && action.properties().about == About::Members)
+    }
+
+    pub(crate) fn is_administrator(&self, signer: &PublicKey) -> bool {
+        self.administrators.values().any(|key| key == signer)
     }
 
     /// Whether a client is an administrator or operator, and so a membership signer.

@@ -8,6 +8,7 @@ use super::config::ConfigCommand;
 use super::delegation::DelegationCommand;
 use super::pki::PkiCommand;
 use super::properties::{About, Effect, Properties};
+use super::strict::StrictCommand;
 use super::{
     Action, BackupCommand, CatalogCommand, ClientCommand, DeletionCommand, Description, EvaluateCommand, GrantCommand,
     ImportCommand, KeyCommand, LeaseCommand, LoginCommand, MountCommand, Path, RestoreCommand, SecretCommand,
@@ -84,6 +85,9 @@ pub enum Command {
     /// type.
     #[doc(hidden)]
     Approval(ApprovalCommand),
+    /// The switch to strictness, and what only a strict cluster needs. Any release may change this variant's Rust type.
+    #[doc(hidden)]
+    Strict(StrictCommand),
 }
 
 /// Classifies, validates and describes the commands of one area. `state::handler::Handler` executes them.
@@ -158,6 +162,7 @@ areas! {
     142 => Delegation,
     143 => Pki,
     144 => Approval,
+    145 => Strict,
 }
 
 impl Command {
@@ -281,7 +286,8 @@ from_areas!(
     Config(ConfigCommand),
     Delegation(DelegationCommand),
     Pki(PkiCommand),
-    Approval(ApprovalCommand)
+    Approval(ApprovalCommand),
+    Strict(StrictCommand)
 );
 
 mod sealed {

@@ -27,6 +27,8 @@ pub(crate) struct LargeRequests {
     pub(crate) has_stored_certificates: bool,
     /// Whether a change of a secret's labels may be large.
     pub(crate) has_large_labels: bool,
+    /// Whether a switch, or a receipt with its voucher, may be large.
+    pub(crate) has_strictness: bool,
 }
 
 impl LargeRequests {
@@ -40,6 +42,7 @@ impl LargeRequests {
             Command::Config(ConfigCommand::Upload(_) | ConfigCommand::Apply(_)) => self.has_atomic_changes,
             Command::Delegation(_) => self.has_delegation,
             Command::Pki(_) => self.has_stored_certificates,
+            Command::Strict(_) => self.has_strictness,
             Command::Secret(SecretCommand::ChangeMetadata { .. } | SecretCommand::ChangeMetadataIf { .. }) => {
                 self.has_large_labels
             }
@@ -136,6 +139,7 @@ impl SignedRequest {
             has_delegation: true,
             has_stored_certificates: true,
             has_large_labels: true,
+            has_strictness: true,
         })
     }
 

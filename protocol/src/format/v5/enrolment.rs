@@ -19,7 +19,7 @@ pub fn parse_enrolment(line: &str) -> Result<(Enrolment, Strictness), WireError>
     if !enrolment.member.key.verifies(Domain::Enrolment, &NO_CLUSTER, &payload, &enrolment.signature) {
         return Err(WireError::Invalid("the self-signature of an enrolment line"));
     }
-    if opening.is_some_and(|opening| !is_opening_of(opening, &enrolment.member.key)) {
+    if opening.is_some_and(|opening| opening_of(opening, &enrolment.member.key).is_none()) {
         return Err(WireError::Invalid("the ML-DSA key of an enrolment line"));
     }
     Ok((enrolment, Strictness::from_flag(opening.is_some())))
@@ -38,8 +38,8 @@ pub fn opening_text(opening: &Opening) -> String {
     hex::encode(encode(opening))
 }
 
-/// Whether a text from [`opening_text`] shows that a public key commits to an ML-DSA key.
+/// Parses a text from [`opening_text`]. `None` unless it shows that this public key commits to an ML-DSA key.
 #[must_use]
-pub fn is_opening_of(text: &str, key: &PublicKey) -> bool {
-    hex::decode(text).is_ok_and(|bytes| decode::<Opening>(&bytes).is_ok_and(|opening| opening.opens(key)))
+pub fn opening_of(text: &str, key: &PublicKey) -> Option<Opening> {
+    decode(&hex::decode(text).ok()?).ok().filter(|opening: &Opening| opening.opens(key))
 }

@@ -2,4 +2,7 @@
 
 pub(crate) mod certificate;
 pub(crate) mod enrolment;
+pub(crate) mod statement;
 pub(crate) mod strictness;
+pub(crate) mod switch;
+pub(crate) mod vouched;

@@ -1,4 +1,4 @@
-//! Whether a cluster is strict, which its genesis decides (`docs/spec/strict.md`).
+//! Whether a cluster is strict, and how a genesis says so (`docs/spec/strict.md`).
 
 use rand_core::{CryptoRng, RngCore};
 use zeroize::Zeroizing;
@@ -28,7 +28,7 @@ impl Strictness {
         if is_strict { Self::Strict } else { Self::Off }
     }
 
-    /// The strictness of a cluster.
+    /// The strictness with which a cluster begins. It may switch later.
     #[must_use]
     pub fn of(genesis: &Genesis) -> Self {
         Self::from_flag(genesis.salt.ends_with(&MARKER))

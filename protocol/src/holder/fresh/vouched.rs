@@ -7,7 +7,7 @@ use super::position::SignedPosition;
 use super::report::{Claim, Place, Placed, Report};
 use crate::base::id::{Digest, NodeId};
 use crate::base::identity::Signature;
-use crate::base::identity::voucher::Vouchers;
+use crate::base::identity::voucher::{Vouchers, is_unvouched};
 use crate::base::table::{StoreFault, Tables};
 use crate::base::wire::encode;
 use crate::command::entry::{Entry, LogEntry, Payload};
@@ -19,15 +19,23 @@ use crate::format::v1::certificate::KeyCertificate;
 use crate::format::v1::outcome::Outcome;
 
 /// The claim that a request with these vouchers had an outcome at an index. `place` is the report's proof of it.
+///
+/// Before its switch a cluster commits the request without them. Afterwards it refuses that, which is nobody's outcome.
 #[must_use]
 pub fn claim_of_request<'a>(
     request: &'a SignedRequest,
     vouchers: &Vouchers,
     outcome: &'a Outcome,
     index: u64,
+    report: &Report,
     place: Option<&Place>,
 ) -> Claim<'a> {
-    let Some(place) = place.filter(|_| !vouchers.is_empty()) else { return Claim::Request(request, outcome, index) };
+    let bare = Claim::Request(request, outcome, index);
+    let Some(place) = place.filter(|_| !vouchers.is_empty()) else { return bare };
+    let is_nobodys = matches!(outcome, Outcome::Refused(refusal) if is_unvouched(refusal));
+    if !is_nobodys && report.check_leaf(&bare, Some(place)).is_ok() {
+        return bare;
+    }
     let entry = Entry { time_ms: place.time_ms, payload: Payload::Request(request.clone()) };
     let entry = LogEntry::Normal(&encode(&VouchedEntry { entry, vouchers: vouchers.clone() })).digest();
     Claim::Leaf(Leaf { index, entry, outcome: outcome.digest(), writes: place.writes })
@@ -41,16 +49,19 @@ pub fn check_began(report: &Report, claim: &Claim<'_>) -> Result<(), String> {
     if report.positions.is_empty() { Ok(()) } else { report.check_leaf(claim, report.began.as_ref()) }
 }
 
-/// Checks that a report's positions and endorsements have vouchers. Call it in addition to [`Report::check`].
+/// In a strict cluster, checks that a report's positions and endorsements have vouchers. Call it in addition to [`Report::check`].
 ///
 /// # Errors
 /// A description of the failure, phrased to follow "a report of a barrier".
 pub fn check_report_vouchers(report: &Report, followed: &Followed, vouchers: &Vouchers) -> Result<(), String> {
+    let Some(scope) = followed.voucher_scope() else { return Ok(()) };
     let positions = report.positions.iter().map(|signed| (signed.position.node, signed.signature));
-    let endorsements = report.endorsements.iter().map(|endorsement| (endorsement.node, endorsement.signature));
+    // The links up to a switch have no vouchers, and no lease from before it outlives it for long.
+    let endorsements = report.endorsements.iter().filter(|one| one.version > followed.first_strict_version());
+    let endorsements = endorsements.map(|endorsement| (endorsement.node, endorsement.signature));
     // The signatures of nodes that the chain does not have count for nothing.
     let lacks_voucher = |&(node, signature): &(NodeId, Signature)| {
-        followed.member(node).is_some_and(|member| !vouchers.cover(&followed.cluster(), member.key, signature))
+        followed.member(node).is_some_and(|member| !vouchers.cover(scope, member.key, signature))
     };
     match positions.chain(endorsements).find(lacks_voucher) {
         Some((node, _)) => Err(format!("with a signature for which node {node} does not vouch")),
@@ -130,7 +141,7 @@ impl ActivationProof {
             voters.get(&signed.position.node).is_some_and(|key| {
                 seen.insert(signed.position.node)
                     && signed.verifies(key, &cluster)
-                    && self.vouchers.cover(&cluster, *key, signed.signature)
+                    && followed.voucher_scope().is_none_or(|scope| self.vouchers.cover(scope, *key, signed.signature))
             })
         };
         let counted = Vec::from_iter(self.positions.iter().filter(counts));

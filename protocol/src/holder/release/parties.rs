@@ -36,6 +36,11 @@ pub trait Host {
     /// # Errors
     /// The objection: for example, a revocation is on its way to the log.
     fn veto(&self, body: Body<'_>) -> Result<(), Refusal>;
+    /// Whether the cluster is strict, so that agreements on reply keys need vouchers. Any release may change this.
+    #[doc(hidden)]
+    fn is_strict(&self) -> bool {
+        false
+    }
     /// Compares what a permitted request asks the log key to sign with this node's own history.
     ///
     /// # Errors

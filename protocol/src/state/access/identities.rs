@@ -42,6 +42,12 @@ pub(super) fn overlap_end(tables: &impl Tables, client: &Name, key: &PublicKey) 
     Ok(former(tables, client)?.into_iter().find(|former| former.key == *key).and_then(|former| former.until_ms))
 }
 
+/// The former identities of a client that still work.
+pub(crate) fn overlapping(tables: &impl Tables, client: &Name, time_ms: u64) -> Result<Vec<PublicKey>, StoreFault> {
+    let working = former(tables, client)?.into_iter().filter(|former| former.until_ms > Some(time_ms));
+    Ok(working.map(|former| former.key).collect())
+}
+
 /// When the last overlap of a client ends; 0 if it has none.
 pub(super) fn last_overlap_end(tables: &impl Tables, client: &Name) -> Result<u64, StoreFault> {
     Ok(former(tables, client)?.into_iter().filter_map(|former| former.until_ms).max().unwrap_or(0))

@@ -315,7 +315,7 @@ fn expire_grants(
     if Rules::in_force(tables)?.expires_proposed_grants { expire_matching(tables, time_ms, matches) } else { Ok(()) }
 }
 
-fn expire_matching(
+pub(crate) fn expire_matching(
     tables: &mut Transaction<'_>,
     time_ms: u64,
     matches: impl Fn(&Command) -> bool,

@@ -19,6 +19,7 @@ use crate::base::error::{ALSO_APPROVALS, Detail, ErrorCode, NEEDS_APPROVALS, Ref
 use crate::base::id::{Digest, Name};
 use crate::base::identity::PublicKey;
 use crate::base::limits;
+use crate::base::table::rows;
 use crate::base::table::{StoreFault, Tables, Transaction, paged};
 use crate::base::wire::{decode, encode};
 use crate::command::request::{Command, NewSession, RequestBody, SessionCommand, SessionKey, SessionSelector};
@@ -303,6 +304,25 @@ fn remove_invalid(tables: &mut Transaction<'_>, after: &PublicKey, time_ms: u64)
             store::remove(tables, &session, time_ms)?;
         }
     }
+    Ok(())
+}
+
+/// The number of valid sessions.
+pub(crate) fn count_valid(tables: &impl Tables, time_ms: u64) -> Result<u64, StoreFault> {
+    let mut count = 0;
+    for row in rows(tables, schema::SESSIONS) {
+        let session: SessionRecord = decode(&row?.1)?;
+        count += u64::from(valid(tables, &session.identity, time_ms)?.is_some());
+    }
+    Ok(count)
+}
+
+/// Ends every session.
+pub(crate) fn end_all(tables: &mut Transaction<'_>, index: u64, time_ms: u64) -> Result<(), StoreFault> {
+    for (_, session) in rows(tables, schema::SESSIONS).collect::<Result<Vec<_>, _>>()? {
+        store::remove(tables, &decode(&session)?, time_ms)?;
+    }
+    tables.put(schema::session_revocation(), &index);
     Ok(())
 }
 

@@ -84,6 +84,11 @@ pub(super) fn is_approver(tables: &impl Tables, groups: &BTreeSet<Name>) -> Resu
     Ok(!groups.is_empty() && Policies::of(tables)?.approving_groups().any(|group| groups.contains(group)))
 }
 
+/// Whether a client approves under some rule.
+pub(crate) fn is_approving_client(tables: &impl Tables, name: &Name) -> Result<bool, StoreFault> {
+    is_approver(tables, &read(tables, &schema::groups(name))?.unwrap_or_default())
+}
+
 /// Whether a command removes an approver, its identity or a second credential, or an administrator's second credential.
 /// Such a command is also authorised as `remove from group`.
 pub(super) fn weakens_approver(tables: &impl Tables, command: &Command) -> Result<bool, StoreFault> {

@@ -85,6 +85,12 @@ pub fn root_at(tables: &impl Tables, index: u64) -> Result<Option<Digest>, Store
     read(tables, &schema::root(index))
 }
 
+/// The root of the tree of `size` leaves, however old. `None` if that is empty, or larger than the history.
+pub(crate) fn root_of_size(tables: &impl Tables, size: u64) -> Result<Option<Digest>, StoreFault> {
+    let Some(last) = size.checked_sub(1) else { return Ok(None) };
+    tables.get(&schema::tree(0, last))?.map(|_| range_root(tables, 0, size)).transpose()
+}
+
 /// The inclusion path of a leaf in the tree of `size` leaves, from the leaf up (RFC 6962 section 2.1.1); at most 64
 /// digests. `None` if that tree has no such leaf, or the history is smaller than `size`.
 ///

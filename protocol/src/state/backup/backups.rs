@@ -414,7 +414,7 @@ pub(super) fn take_contents(
 
 /// Records a custodian's receipt. Once all custodians have signed for the same manifest, marks the backup's key
 /// versions as saved.
-fn confirm(tables: &mut Transaction<'_>, cluster: &ClusterRecord, receipt: &Receipt) -> Result<(), Stop> {
+pub(crate) fn confirm(tables: &mut Transaction<'_>, cluster: &ClusterRecord, receipt: &Receipt) -> Result<(), Stop> {
     let manifest = &receipt.manifest;
     if manifest.origin.cluster != cluster.cluster {
         return refuse(

@@ -95,7 +95,7 @@ pub(super) fn record_written(
 }
 
 /// Records a receipt for the sets that it names and that were dealt to the custodians in force.
-pub(super) fn confirm(
+pub(crate) fn confirm(
     tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     receipt: &DealingsReceipt,

@@ -198,6 +198,16 @@ fn sessions(tables: &impl Tables) -> Result<Vec<BackupRecord>, StoreFault> {
     rows(tables, schema::BACKUP_SESSIONS).map(|row| Ok(decode(&row?.1)?)).collect()
 }
 
+/// Forgets what the services have written, and closes their sessions. After a switch to strictness, a folder's new
+/// snapshots are of no use with its earlier sets.
+pub(crate) fn start_over(tables: &mut Transaction<'_>, index: u64) -> Result<(), StoreFault> {
+    close_sessions(tables, |_| true)?;
+    for (row, _) in rows(tables, schema::DEALINGS).collect::<Result<Vec<_>, _>>()? {
+        tables.remove(row);
+    }
+    journal::require_full_snapshot(tables, index)
+}
+
 pub(super) fn close_sessions(
     tables: &mut Transaction<'_>,
     is_over: impl Fn(&BackupRecord) -> bool,

@@ -12,9 +12,11 @@ use crate::base::collect::CollectMap as _;
 use crate::base::error::Refusal;
 use crate::base::id::{Digest, KeyId, KeyVersion, Name, NodeId};
 use crate::base::identity::tagged_hash;
+use crate::base::identity::voucher::Vouchers;
 use crate::base::limits;
 use crate::base::table::{StoreFault, Tables, read, rows};
 use crate::base::wire::{Reader, Wire, WireError, Writer, decode, encode};
+use crate::command::membership::vouched::take_links;
 use crate::command::membership::{Followed, Link};
 use crate::command::request::{ClassRules, DataGrant};
 use crate::format::schema::replicated as schema;
@@ -56,10 +58,15 @@ impl Lineage {
     /// Verifies every link.
     ///
     /// # Errors
-    /// `verification_failed` if one is invalid.
+    /// `verification_failed` if one is invalid, or is a link of a strict cluster, which needs vouchers.
     pub fn follow(&self) -> Result<Followed, Refusal> {
+        self.follow_vouched(&Vouchers::default())
+    }
+
+    /// Like [`Self::follow`], with the vouchers that the links of a strict cluster need.
+    pub(crate) fn follow_vouched(&self, vouchers: &Vouchers) -> Result<Followed, Refusal> {
         let mut followed = Followed::genesis(&self.genesis);
-        match followed.take_all(self.links.iter().cloned()) {
+        match take_links(&mut followed, self.links.iter().cloned(), vouchers) {
             Ok(_) => Ok(followed),
             Err(error) => crate::format::v2::backup::unverified(format!("a change of the members is invalid: {error}")),
         }

@@ -78,6 +78,8 @@ impl Table {
 
             Self::FORMER_IDENTITIES | Self::PROPOSALS | Self::CONSENTS | Self::ACCESS_PIECES => Dropped(OnlyAllows),
             Self::RSA_JOBS | Self::LINK_VOUCHERS | Self::PROPOSAL_VOUCHERS => Dropped(OfOldCluster),
+            Self::STRICT | Self::SWITCH => Dropped(OfOldCluster),
+            Self::COMMITTING => Dropped(OnlyAllows),
             Self::APPROVED_REPLACEMENTS => Dropped(OnlyAllows),
             // No session is restored, so neither is what ends one.
             Self::SESSIONS | Self::PRINCIPALS | Self::LINEAGES | Self::ENDED_SESSIONS => Dropped(OnlyAllows),

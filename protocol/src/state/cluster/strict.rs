@@ -1,6 +1,7 @@
-//! What a strict cluster adds to `apply`: entries need vouchers, links keep theirs, and some commands are refused
-//! (`docs/spec/strict.md`).
+//! What a strict cluster adds to `apply`: entries need vouchers, and links keep theirs (`docs/spec/strict.md`).
 
+pub(crate) mod commands;
+pub(crate) mod switch;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "tests")]
 mod tests;
@@ -9,29 +10,62 @@ use std::collections::BTreeSet;
 
 use super::links::LinkRecord;
 use super::members::DepartedRecord;
-use crate::base::error::{ErrorCode, Refusal};
-use crate::base::id::{ClusterId, Digest, NodeId};
+use crate::base::error::Refusal;
+use crate::base::id::{Digest, NodeId};
+use crate::base::identity::scope::VoucherScope;
 use crate::base::identity::voucher::{Signed, Vouchers, unvouched};
 use crate::base::identity::{PublicKey, Signature};
 use crate::base::limits;
 use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::command::entry::{Erasure, Need, Payload, SerialsWanted, Support, Witness};
-use crate::command::membership::Endorsement;
-use crate::command::request::{
-    Action, AsCommand as _, BackupCommand, Command, ImportCommand, RestoreCommand, ServiceCommand, SettingsCommand,
-    SignedRequest,
-};
+use crate::command::membership::{Endorsement, Link};
+use crate::command::request::{Action, AsCommand as _, SignedRequest};
 use crate::command::vouched::signatures_of_request;
 use crate::format::schema::replicated as schema;
 use crate::format::v1::anchor::Anchor;
 use crate::format::v1::certificate::Ready;
-use crate::format::v1::genesis::{Member, StartCertificate};
+use crate::format::v1::genesis::{Genesis, Member, StartCertificate};
 use crate::format::v1::outcome::Outcome;
-use crate::model::settings::Setting;
+use crate::format::v5::strictness::Strictness;
 use crate::sharing::generate::Vote;
 use crate::sharing::redistribute::DealingVote;
 use crate::state::access::proposals::ProposalRecord;
+use crate::state::records::ClusterRecord;
+use crate::state::rules::Rules;
 use crate::state::{Stop, split_stop};
+
+/// Whose vouchers count, if the cluster is strict.
+pub(crate) fn scope(
+    tables: &impl Tables,
+    genesis: &Genesis,
+    cluster: &ClusterRecord,
+) -> Result<Option<VoucherScope>, StoreFault> {
+    if Strictness::of(genesis).is_strict() {
+        return Ok(Some(cluster.cluster.into()));
+    }
+    if !Rules::of(cluster.state_version)?.has_strictness {
+        return Ok(None);
+    }
+    Ok(switch::switch_record(tables)?.map(|record| record.scope))
+}
+
+/// How far a cluster is on the way to strictness. One that has not set out has no stage.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stage {
+    /// The link of a switch waits for the signatures of a majority.
+    Switching,
+    /// By its genesis or by a switch.
+    Strict,
+}
+crate::wire_enum!(Stage { 1 => Strict, 2 => Switching });
+
+pub(crate) fn stage(tables: &impl Tables) -> Result<Option<Stage>, StoreFault> {
+    read(tables, &schema::strict())
+}
+
+pub(crate) fn is_strict(tables: &impl Tables) -> Result<bool, StoreFault> {
+    Ok(stage(tables)? == Some(Stage::Strict))
+}
 
 /// The identity of a node that is or was a member.
 ///
@@ -104,43 +138,14 @@ pub fn signatures_of_payload(
 ///
 /// # Errors
 /// `bad_signature`.
-pub fn check_entry_vouchers(cluster: &ClusterId, signatures: &[Signed], vouchers: &Vouchers) -> Result<(), Refusal> {
+pub fn check_entry_vouchers(scope: &VoucherScope, signatures: &[Signed], vouchers: &Vouchers) -> Result<(), Refusal> {
     let listed = BTreeSet::from_iter(vouchers.iter().flat_map(|voucher| voucher.signatures()));
-    if vouchers.select(cluster, signatures)? == *vouchers
+    if vouchers.select(scope, signatures)? == *vouchers
         && listed == BTreeSet::from_iter(signatures.iter().map(|signed| &signed.signature))
     {
         return Ok(());
     }
     Err(unvouched("the vouchers of a change must list its own signatures, and no others"))
-}
-
-/// Refuses the commands that a strict cluster cannot protect.
-///
-/// # Errors
-/// `unsupported`.
-pub fn check_strict_command(command: &Command) -> Result<(), Refusal> {
-    let message = match command {
-        Command::Settings(SettingsCommand::Change { disable, .. }) if disable.contains(&Setting::PostQuantum) => {
-            "a strict cluster keeps the setting `post-quantum`"
-        }
-        Command::Import(ImportCommand::Show(_))
-        | Command::Backup(BackupCommand::Show { .. } | BackupCommand::Exclude)
-        | Command::Restore(RestoreCommand::Show | RestoreCommand::ShowSteps)
-        | Command::Service(
-            ServiceCommand::Show { .. }
-            | ServiceCommand::ShowKey
-            | ServiceCommand::ShowApproval
-            | ServiceCommand::ShowDealings(_),
-        ) => return Ok(()),
-        Command::Import(_) => {
-            "a strict cluster imports no keys, since nodes do not vouch for the keys that receive them"
-        }
-        Command::Backup(_) | Command::Service(_) | Command::Restore(_) => {
-            "a strict cluster has no backups and restores none, since custodians and nodes do not vouch for their files"
-        }
-        _ => return Ok(()),
-    };
-    Err(Refusal::new(ErrorCode::Unsupported, message))
 }
 
 /// The vouchers of the link that created a membership version: the requester's, and those of all its endorsements.
@@ -149,6 +154,19 @@ pub fn check_strict_command(command: &Command) -> Result<(), Refusal> {
 /// [`StoreFault`] when the tables cannot be read.
 pub fn link_vouchers(tables: &impl Tables, version: u64) -> Result<Vouchers, StoreFault> {
     Ok(read(tables, &schema::link_vouchers(version))?.unwrap_or_default())
+}
+
+/// The stored vouchers for the signatures that these links carry.
+///
+/// # Errors
+/// [`StoreFault`] when the tables cannot be read.
+pub fn vouchers_of_links(tables: &impl Tables, links: &[Link]) -> Result<Vouchers, StoreFault> {
+    let mut all = Vouchers::default();
+    for link in links {
+        let signatures = link.request.signatures.iter().map(|by| &by.signature).chain(link.heads.values());
+        all.merge(&link_vouchers(tables, link.place.head.membership)?.listing(signatures));
+    }
+    Ok(all)
 }
 
 /// Stores the vouchers of an applied entry, if a link needs them now or may later.

@@ -136,6 +136,8 @@ pub(crate) struct Rules {
     /// Whether a secret's labels may be as large as Vault's, and a request that changes them as large as one that
     /// stores a secret.
     pub(crate) has_large_labels: bool,
+    /// Whether a cluster can be strict.
+    pub(crate) has_strictness: bool,
     /// Whether RSA versions are generated, also by a rotation, and a certificate says so.
     pub(crate) generates_rsa: bool,
     /// Whether a proposal to sign a migration statement also waits for the approvals of a rotation.
@@ -224,6 +226,7 @@ impl Rules {
             has_delegation: self.has_delegation,
             has_stored_certificates: self.has_stored_certificates,
             has_large_labels: self.has_large_labels,
+            has_strictness: self.has_strictness,
         }
     }
 

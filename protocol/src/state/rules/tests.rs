@@ -179,7 +179,7 @@ fn the_newest_version_lists_exactly_the_tags_that_this_release_reads() {
         crate::model::delegation::RecordId, crate::model::delegation::Collection, crate::model::delegation::AuthMethod,
         crate::model::delegation::Author,
         crate::model::delegation::TokenKind, crate::command::request::delegation::TokenEnd,
-        crate::command::request::approval::ApprovalCommand, crate::model::suite::RsaSize,
+        crate::command::request::approval::ApprovalCommand, crate::command::request::strict::StrictCommand, crate::model::suite::RsaSize,
     }
 }
 

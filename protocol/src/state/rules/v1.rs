@@ -62,6 +62,7 @@ pub(super) const RULES: Rules = Rules {
     keeps_recoverable_secrets: false,
     has_nested_mounts: false,
     has_large_labels: false,
+    has_strictness: false,
     generates_rsa: false,
     approves_migrations: false,
 };

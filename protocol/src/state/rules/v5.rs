@@ -14,13 +14,14 @@ pub(super) const RULES: Rules = Rules {
     keeps_recoverable_secrets: true,
     has_nested_mounts: true,
     has_large_labels: true,
+    has_strictness: true,
     generates_rsa: true,
     approves_migrations: true,
     ..v4::RULES
 };
 
 const TAGS: Tags = &[
-    ("Action", &[144..=144]),
+    ("Action", &[144..=145]),
     ("ApprovalCommand", &[1..=3]),
     ("Author", &[1..=2]),
     ("ClientCommand", &[5..=9]),
@@ -33,6 +34,7 @@ const TAGS: Tags = &[
     ("SecretCommand", &[16..=16]),
     ("ServiceCommand", &[15..=15]),
     ("Setting", &[6..=6]),
+    ("StrictCommand", &[1..=7]),
     ("TokenEnd", &[1..=2]),
     ("UsageCommand", &[4..=5]),
 ];

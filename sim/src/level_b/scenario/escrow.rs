@@ -126,7 +126,7 @@ impl<'a> Service<'a> {
             signatures.insert(on, world.query(on, attest, &[]).await?);
         }
         let lineage = Lineage { genesis: (*world.cluster.genesis).clone(), links: Vec::new() };
-        Ok(StateFile { lineage, manifest, signatures, increment })
+        Ok(StateFile { lineage, manifest, signatures, increment, vouchers: Default::default() })
     }
 
     async fn collect(&self, id: VersionId) -> Result<Dealings, String> {

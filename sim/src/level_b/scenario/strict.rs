@@ -3,10 +3,11 @@
 mod attacker;
 mod attacks;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use symbolon_protocol::genesis::MemberRole;
-use symbolon_protocol::internal::strict::Strictness;
+use symbolon_protocol::internal::strict::{NodeKey, StrictCommand, Strictness, Switch};
 use symbolon_protocol::request::Action;
 use tokio::time::{sleep, timeout};
 
@@ -16,7 +17,7 @@ use super::keys::{epoch_on, until_healed};
 use super::liars::tell_two_histories;
 use super::rsa_generation;
 use super::world::{Keyed, World};
-use crate::level_b::cluster::{Cluster, Shape};
+use crate::level_b::cluster::{Cluster, Regime, Shape};
 use crate::level_b::types::derive_number;
 
 const THRESHOLD: usize = 2;
@@ -26,7 +27,7 @@ const FAR: u64 = 64;
 const GENERATION: Duration = Duration::from_secs(3_600);
 
 async fn start(seed: u64, strictness: Strictness) -> Result<World, String> {
-    World::found_with(seed, Shape::of(3), strictness)?.start().await
+    World::found_with(seed, Shape::of(3), Regime::Always(strictness))?.start().await
 }
 
 /// Commits so much that a node which has missed it needs a snapshot.
@@ -66,10 +67,52 @@ pub(super) async fn play_story(seed: u64) -> Result<String, String> {
     world.sign_through(&cluster.members(), b"after a power failure").await?;
     cluster.compare_histories()?;
 
-    let world = World::found_with(seed, Shape::WITH_LEARNER, Strictness::Strict)?;
+    let world = World::found_with(seed, Shape::WITH_LEARNER, Regime::Always(Strictness::Strict))?;
     let world = world.start().await?.create_release_key(THRESHOLD).await?;
     tell_two_histories(&world).await?;
     Ok(format!("{}\n{}", cluster.report()?, world.cluster.report()?))
+}
+
+/// Switches while a node is down and calls are lost, and adds a node.
+pub(super) async fn play_switch(seed: u64) -> Result<String, String> {
+    let world = World::found_with(seed, Shape::of(3), Regime::Switching)?;
+    let world = world.start().await?.create_release_key(THRESHOLD).await?;
+    let World { cluster, client, chance, .. } = &world;
+    let declare = StrictCommand::Declare(Box::new(client.opening()?));
+    // So often that there is a snapshot, whose head has no vouchers.
+    for _ in 0..FAR {
+        client.change_by(cluster.leader()?, "declare", || client.command(declare.clone().into())).await?;
+    }
+
+    let mut nodes = BTreeMap::new();
+    for node in cluster.members() {
+        nodes.insert(node, NodeKey::of(&cluster.identity(node)?, &cluster.genesis.cluster_id()));
+    }
+    let switch = StrictCommand::Switch(Switch { nodes, locked_out: BTreeSet::new(), ends_sessions: false });
+    let absent = chance.pick(&cluster.members())?;
+    let remains = cluster.take_down(absent).await?;
+    client.change_by(chance.pick(&cluster.running())?, "switch", || client.command(switch.clone().into())).await?;
+    if chance.pick(&[false, true])? {
+        move_far(&world).await?;
+    }
+    cluster.restart(absent, remains).await?;
+    cluster.until("every node to be strict", is_strict).await?;
+    cluster.recover().await?;
+    world.refresh(absent, &world.key.core.key).await?;
+
+    let (id, member, store) = cluster.enrol(MemberRole::Voter)?;
+    let followed = client.change_members(cluster.leader()?, Action::AddMember { id, member, store }).await?;
+    cluster.admit(id, followed).await?;
+    cluster.recover().await?;
+    world.sign_through(&cluster.members(), b"after the switch").await?;
+    cluster.compare_histories()?;
+    let story = cluster.report()?;
+    cluster.crash_all(&cluster.running()).await?;
+    Ok(story)
+}
+
+fn is_strict(cluster: &Cluster) -> Result<bool, String> {
+    Ok(cluster.running().into_iter().all(|node| cluster.core(node).is_ok_and(|core| core.is_strict())))
 }
 
 /// Tries each attack in a new cluster, with each kind of false voucher if the cluster is strict.

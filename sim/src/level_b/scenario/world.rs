@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use crate::level_b::cluster::Regime;
 use symbolon_protocol::certificate::KeyCertificate;
 use symbolon_protocol::id::{KeyId, NodeId};
 use symbolon_protocol::internal::strict::Strictness;
@@ -27,12 +28,12 @@ pub(super) type Keyed = World<KeyCertificate>;
 impl World {
     /// Writes genesis. No node runs yet.
     pub(super) fn found(seed: u64, shape: Shape) -> Result<Self, String> {
-        Self::found_with(seed, shape, Strictness::Off)
+        Self::found_with(seed, shape, Regime::Always(Strictness::Off))
     }
 
     /// The same for a cluster that may be strict.
-    pub(super) fn found_with(seed: u64, shape: Shape, strictness: Strictness) -> Result<Self, String> {
-        let cluster = Rc::new(Cluster::found(seed, shape, strictness)?);
+    pub(super) fn found_with(seed: u64, shape: Shape, regime: Regime) -> Result<Self, String> {
+        let cluster = Rc::new(Cluster::found(seed, shape, regime)?);
         let client = Client::new(seed, Rc::clone(&cluster));
         Ok(Self { cluster, client, chance: SharedRng::new(derive(seed, "scenario", &[])), key: () })
     }

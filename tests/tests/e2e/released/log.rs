@@ -18,7 +18,7 @@ use symbolon_tests::Shell;
 use super::{Lines, assert_recorded, fixture};
 
 /// The tags of `Command` that select an area, with the type whose tag follows.
-const AREAS: [(u8, &str); 22] = [
+const AREAS: [(u8, &str); 23] = [
     (120, "BackupCommand"),
     (121, "TimeCommand"),
     (123, "UsageCommand"),
@@ -41,6 +41,7 @@ const AREAS: [(u8, &str); 22] = [
     (140, "LeaseCommand"),
     (141, "ConfigCommand"),
     (144, "ApprovalCommand"),
+    (145, "StrictCommand"),
 ];
 
 type Tags = &'static [(&'static str, &'static [RangeInclusive<u8>])];
@@ -215,4 +216,10 @@ fn the_logs_of_release_0_4_0_replay_to_their_frozen_roots_and_have_every_command
 fn version_5_logs_replay_to_their_frozen_roots_and_have_every_new_command() {
     let found: BTreeSet<_> = replay_all("log-v5").iter().flat_map(tags).collect();
     assert_eq!(&(&(&found - &each(VERSION_2)) - &each(VERSION_3)) - &each(VERSION_4), each(VERSION_5));
+}
+
+#[test]
+fn the_logs_of_strict_clusters_replay_to_their_frozen_roots_and_have_every_strict_command() {
+    let found = replay_all("strict-v1").iter().flat_map(tags).filter(|(name, _)| *name == "StrictCommand").collect();
+    assert_eq!(each(&[("StrictCommand", &[1..=1, 3..=5])]), found);
 }

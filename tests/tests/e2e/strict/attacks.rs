@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::{Name, NodeId};
 use symbolon_protocol::identity::Identity;
 use symbolon_protocol::internal::strict::{Strictness, forging_identity, is_unvouched};
@@ -30,18 +29,22 @@ type Attack = fn(&Cluster) -> bool;
 
 #[test]
 fn no_attack_that_works_on_another_cluster_works_on_a_strict_one() {
+    for cluster in [Cluster::start(3), strict_cluster()] {
+        cluster.release_key(2);
+        check_attacks(&cluster, Strictness::of(cluster.genesis()));
+    }
+}
+
+/// Every attack on the key `release` and its cluster works unless that is strict.
+pub(super) fn check_attacks(cluster: &Cluster, strictness: Strictness) {
     let attacks: [(&str, Attack); 4] = [
         ("a forged request", forges_a_request),
         ("a relay", relays_a_client),
         ("a forged certificate", forges_a_certificate),
         ("a forged peer", speaks_as_a_peer),
     ];
-    for cluster in [Cluster::start(3), strict_cluster()] {
-        let is_strict = Strictness::of(cluster.genesis()).is_strict();
-        cluster.release_key(2);
-        for (name, attack) in attacks {
-            assert_eq!(attack(&cluster), !is_strict, "{name}; the cluster is strict: {is_strict}");
-        }
+    for (name, attack) in attacks {
+        assert_eq!(attack(cluster), !strictness.is_strict(), "{name}; strictness: {strictness:?}");
     }
 }
 
@@ -131,9 +134,8 @@ fn a_strict_cluster_needs_a_vouched_connection_and_its_client_a_vouched_report()
     let cluster = strict_cluster();
     let administrator = cluster.administrator();
     let request = new_administrator(&cluster, &administrator);
-    // Like a client of an earlier release, this one does not see the marker in the salt.
-    let unmarked = Genesis { salt: [0; 16], ..cluster.genesis().clone() };
-    let [mut earlier, mut current] = [&unmarked, cluster.genesis()].map(|of| Raw::connect(of, &cluster.endpoint(1)));
+    let mut earlier = Raw::connect_as_released(cluster.genesis(), &cluster.endpoint(1));
+    let mut current = Raw::connect(cluster.genesis(), &cluster.endpoint(1));
     [&mut earlier, &mut current].into_iter().for_each(|raw| raw.vouch(cluster.genesis(), &administrator, &request));
     let refusal = earlier.order(&request).unwrap_err();
     assert!(refusal.code == ErrorCode::Unsupported && refusal.message.contains("too old"), "{refusal}");

@@ -144,7 +144,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     if let Some(file) = file {
         file.write(format!("{:#}\n", cbom::document(&reporter.client, &keys)).as_bytes())?;
     }
-    let report = Report::new(&keys, Strictness::of(reporter.client.trust().genesis()));
+    let report = Report::new(&keys, reporter.client.trust().strictness());
     let checks_data = args.check && post_quantum::is_default(&reporter.client).await?;
     let fails = |step| step == Step::Migrate || (checks_data && matches!(step, Step::Rotate | Step::Reencrypt));
     let is_exposed = |planned: &Planned| planned.keys.iter().any(|key| report.exposed.contains(key));

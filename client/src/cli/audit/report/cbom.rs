@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 use symbolon_client::describe::compliance::inventory::{Key, Version};
 use symbolon_client::{Client, now_ms};
-use symbolon_protocol::internal::strict::Strictness;
 use symbolon_protocol::lifecycle::KeyState;
 
 use super::exposure::{Algorithm, infrastructure};
@@ -13,7 +12,7 @@ use crate::cli::common::parse::rfc3339;
 
 pub(super) fn document(client: &Client, keys: &[Key]) -> Value {
     let used = keys.iter().flat_map(|key| key.versions.iter().map(|version| Algorithm::of_version(key, version)));
-    let own = infrastructure(Strictness::of(client.trust().genesis())).iter().map(|(_, algorithm)| *algorithm);
+    let own = infrastructure(client.trust().strictness()).iter().map(|(_, algorithm)| *algorithm);
     let algorithms: BTreeSet<Algorithm> = used.chain(own).collect();
     let versions = keys.iter().flat_map(|key| key.versions.iter().map(move |version| key_version(key, version)));
     json!({

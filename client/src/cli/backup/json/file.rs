@@ -107,4 +107,6 @@ pub(crate) struct Verified {
     pub(crate) backup: Backup,
     /// Whose shares were checked.
     pub(crate) custodian: Option<String>,
+    #[serde(flatten)]
+    pub(crate) basis: super::Basis,
 }

@@ -8,7 +8,7 @@ use symbolon_protocol::backup::VersionId;
 use symbolon_protocol::internal::backup::{Chain, SecretEntry};
 
 use super::custodians::Custody;
-use super::texts;
+use super::{Basis, texts};
 use crate::cli::common::parse::rfc3339;
 
 /// `backup run --once`.
@@ -59,6 +59,8 @@ pub(crate) struct Folder {
     pub(crate) not_included: Vec<String>,
     /// Whose shares were checked.
     pub(crate) custodian: Option<String>,
+    #[serde(flatten)]
+    pub(crate) basis: Basis,
 }
 
 impl Folder {
@@ -82,6 +84,7 @@ impl Folder {
             }
         }
         Self {
+            basis: Basis::new(chain.assurance(), &chain.state_digest()),
             cluster: chain.origin.cluster.to_string(),
             cluster_name: chain.lineage.genesis.name.to_string(),
             index: chain.origin.index,

@@ -1,5 +1,6 @@
 //! The JSON views of `custodian`, `backup` and `restore`.
 
+mod basis;
 mod custodians;
 mod file;
 mod folder;
@@ -8,6 +9,7 @@ mod status;
 
 use symbolon_protocol::id::KeyVersion;
 
+pub(crate) use self::basis::Basis;
 pub(crate) use self::custodians::{Custodian, Custodians};
 pub(crate) use self::file::{Backup, Verified};
 pub(crate) use self::folder::{Folder, Run};

@@ -18,11 +18,14 @@ use symbolon_protocol::backup::BackupFile;
 use symbolon_protocol::backup::file::File as _;
 use symbolon_protocol::backup::handover::{Handover, Invitation, Terms};
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::id::{ClusterId, Threshold};
+use symbolon_protocol::id::{ClusterId, Digest, Threshold};
 use symbolon_protocol::internal::backup::StateFile;
+use symbolon_protocol::internal::strict::{Strictness, Vouched};
 use symbolon_protocol::state::restore::Stage;
 
-use super::archive::{cluster_id, custodian_key, invalid, is_folder, load, verified, warn_unreadable};
+use super::archive::{
+    BackupPin, as_listed, cluster_id, custodian_key, invalid, is_folder, load, needs_digest, verified, warn_unreadable,
+};
 use super::folder::{Opened, show_dealt};
 use super::json;
 use crate::cli::audit::log_key::log_key;
@@ -107,6 +110,8 @@ pub(crate) struct Deal {
     /// With a folder: old nodes whose dealings are left out; all custodians must name the same ones
     #[arg(long, value_name = "NODE,...", value_delimiter = ',', value_parser = parse::name)]
     without: Vec<Name>,
+    #[command(flatten)]
+    pin: BackupPin,
 }
 
 #[derive(Debug, clap::Args)]
@@ -123,6 +128,11 @@ pub(crate) struct Apply {
     /// The old cluster's public log key, or a file containing it, if it is newer than the backup
     #[arg(long, value_name = "KEY")]
     log_key: Option<String>,
+    /// In a strict cluster: accept a backup without vouchers if `backup verify` printed this state digest for it
+    #[arg(long, value_name = "DIGEST", value_delimiter = ',', value_parser = state_digest)]
+    state_digest: Vec<Digest>,
+    #[command(flatten)]
+    pin: BackupPin,
 }
 
 pub(crate) async fn run(context: &Context, command: Command) -> Done {
@@ -142,6 +152,11 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
             }
         }
     }
+}
+
+fn state_digest(text: &str) -> Result<Digest, &'static str> {
+    let digits = String::from_iter(text.split_whitespace()).to_ascii_lowercase();
+    digits.parse().map_err(|_| "a state digest has 64 hexadecimal digits; `symbolon backup verify` prints it")
 }
 
 fn source(from: &str) -> Done<ClusterId> {
@@ -172,15 +187,15 @@ async fn begin(context: &Context, args: Begin) -> Done {
     }
     let earlier = client.restore_status().await.ok().map(|view| view.record.id);
     let terms = Terms { source, roster, threshold };
-    let begun = if args.strict { client.begin_strict_restore(terms).await } else { client.begin_restore(terms).await };
-    let invitation = begun.map_err(|error| match error.code() {
+    let file = client.open_restore(terms, args.strict).await.map_err(|error| match error.code() {
         ErrorCode::WrongState => error.with_hint("restore into a new cluster, or see `symbolon restore status`"),
         _ => error,
     })?;
+    let invitation = &file.value;
     if earlier.is_some_and(|id| id != invitation.restore) {
         context.out.warn("the terms have changed: earlier invitations and their handovers no longer work");
     }
-    out.write(&invitation.to_file())?;
+    out.write(&file.to_file())?;
     let fingerprint = client.trust().cluster().to_string();
     if context.out.is_json() {
         return context.out.json(&json::Begun {
@@ -208,11 +223,12 @@ fn deal(context: &Context, args: &Deal) -> Done {
     let key_path = args.key.existing()?;
     let out = context.outputs().reading([&args.backup, key_path, &args.invitation]).claim(&args.out)?;
     let key = custodian_key(key_path)?;
-    let invitation = load::<Invitation>(&args.invitation)?;
+    let invitation = load::<Vouched<Invitation>>(&args.invitation)?;
     if is_folder(&args.backup, args.as_of.is_some() || !args.without.is_empty())? {
         let mut files = Vec::new();
         let opened = Opened::new(context, &args.backup, args.as_of, |file| files.push(file.clone()))?;
-        return opened.deal((&invitation, &args.fingerprint), (&key, &args.without), files, &out);
+        args.pin.check(&args.backup, opened.assurance())?;
+        return opened.deal((&invitation, &args.fingerprint), (key, &args.without), files, &out);
     }
     let file = load::<BackupFile>(&args.backup)?;
     let archive = file.contents();
@@ -221,16 +237,22 @@ fn deal(context: &Context, args: &Deal) -> Done {
     let accepted =
         accepted.map_err(|refusal| Error::from(refusal).with_hint("ask the new cluster's administrators"))?;
     let verified = verified(&meter, &args.backup, &file)?;
+    args.pin.check(&args.backup, verified.assurance())?;
+    accepted.check_source(verified.assurance())?;
+    let key = as_listed(key, &archive.snapshot.custodians);
     let versions = archive.parts.len();
     let handover = file.deal(&verified, &accepted, &key, &mut OsRng, &mut meter.counter("dealing", versions));
     let handover = handover.map_err(invalid(&args.backup))?;
     drop(meter);
     out.write(&handover)?;
+    if Strictness::of(&invitation.value.genesis).is_strict() && !verified.assurance().is_vouched() {
+        context.out.warn(&needs_digest(&file.state_digest()));
+    }
     let custodian = verified.custodian(&key)?.1.name.to_string();
     show_dealt(
         context,
         &json::Dealt { custodian, versions, cluster: args.fingerprint.to_string() },
-        &invitation,
+        &invitation.value,
         &args.out,
     )
 }
@@ -241,6 +263,8 @@ async fn apply(context: &Context, args: Apply) -> Done {
     let handovers = handovers.collect::<Done<_>>()?;
     let refused = |path| files::refused(ErrorCode::VerificationFailed, path);
     let mut evidence = Evidence::default();
+    evidence.pin = args.pin.backup_pin;
+    evidence.state_digests = args.state_digest;
     evidence.revocations =
         args.revocations.as_deref().map(|path| read_text(path, FILE_BYTES).map_err(refused(path))).transpose()?;
     evidence.history = args.history.as_deref().map(|path| read_audit_file(path).map_err(refused(path))).transpose()?;
@@ -248,6 +272,10 @@ async fn apply(context: &Context, args: Apply) -> Done {
         evidence.log_key = Some(log_key(context, Some(given)).await?);
     }
     let client = context.client(KEY_DEADLINE).await?;
+    client.list_members().await?;
+    if !client.trust().strictness().is_strict() && (evidence.pin.is_some() || !evidence.state_digests.is_empty()) {
+        return usage("--backup-pin and --state-digest are for a restore into a strict cluster", "leave them out");
+    }
     let meter = Meter::new(context);
     let imported = client.import_files(handovers, &evidence, &|step, done, due| meter.show(step, done, due)).await?;
     drop(meter);

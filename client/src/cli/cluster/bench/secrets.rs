@@ -9,7 +9,6 @@ use serde::Serialize;
 use symbolon_client::secrets::{DEFAULT_KEY, PutOptions, SecretPath};
 use symbolon_client::{Client, Config, DataGrant, DataRole, Error, Name};
 use symbolon_protocol::error::{ErrorCode, Refusal};
-use symbolon_protocol::internal::strict::Strictness;
 
 use super::bounds::{CLIENTS, KEYS, SECONDS};
 use super::figures::rounded;
@@ -90,7 +89,7 @@ impl Run {
     async fn measure(&mut self, context: &Context, client: &Client, args: &Args) -> Done<Report> {
         for number in 0..WRITERS {
             let name = name(&format!("{}-{number}", self.prefix))?;
-            let identity = Strictness::of(client.trust().genesis()).generate(&mut OsRng);
+            let identity = client.trust().strictness().generate(&mut OsRng);
             let key = identity.public();
             let config = Config { deadline: KEY_DEADLINE, ..Config::new(client.trust().genesis().clone(), identity) };
             let grant = |role| DataGrant { role, pattern: format!("{}/*", self.prefix) };

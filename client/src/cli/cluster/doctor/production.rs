@@ -11,7 +11,6 @@ use symbolon_client::settings::Setting;
 use symbolon_client::{Client, Name, now_ms};
 use symbolon_protocol::backup::WINDOW_MS;
 use symbolon_protocol::error::{ErrorCode, Refusal};
-use symbolon_protocol::internal::strict::Strictness;
 use symbolon_protocol::state::log_key::LOG_KEY;
 use symbolon_protocol::state::records::STATE_VERSION;
 use symbolon_protocol::state::view::{Check, Level};
@@ -47,9 +46,6 @@ pub(super) async fn checks(client: &Client, key_limit: usize) -> Vec<Check> {
     let members = || members.as_ref().map_err(|error| Stop::from(error.clone()));
     let backups = || backups.as_ref().map_err(|error| Stop::from(error.clone()));
     let service = |status: &BackupStatus| backup_service(status.backlog, now_ms());
-    let is_strict = Strictness::of(client.trust().genesis()).is_strict();
-    let no_backups =
-        || is_strict.then(|| open("a strict cluster has no backups", "keep only keys in it that you can replace"));
     vec![
         check("state_version", state_version(client).await),
         check("voters", members().map(|known| voters(known.voters().len()))),
@@ -57,10 +53,10 @@ pub(super) async fn checks(client: &Client, key_limit: usize) -> Vec<Check> {
         check("operator", members().map(|known| operators(known.operators.len()))),
         check("restore", restore(client).await),
         check("log_key", log_key(client).await),
-        check("custodians", no_backups().map_or_else(|| backups().map(custodians), Ok)),
-        check("backup_service", no_backups().map_or_else(|| backups().map(service), Ok)),
+        check("custodians", backups().map(custodians)),
+        check("backup_service", backups().map(service)),
         check("recommended_settings", settings(client).await),
-        check("key_backups", no_backups().map_or_else(|| backups().map(key_backups), Ok)),
+        check("key_backups", backups().map(key_backups)),
         check("deletion_wait", deletion_waits(client, key_limit).await),
         check("shutting_out", shutting_out(client).await),
         check("visibility", visibility(client).await),

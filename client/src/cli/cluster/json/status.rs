@@ -3,7 +3,6 @@
 use serde::Serialize;
 use symbolon_client::{Client, Health, now_ms};
 use symbolon_protocol::fresh::LeaseView;
-use symbolon_protocol::internal::strict::Strictness;
 use symbolon_protocol::readiness::ProblemView;
 use symbolon_protocol::state::view::{self, NodeView};
 use symbolon_protocol::wire::encode;
@@ -173,7 +172,7 @@ impl Status {
         let now = status.time_ms.max(now_ms());
         Self {
             cluster_id: status.cluster.to_string(),
-            strict: Strictness::of(client.trust().genesis()).is_strict(),
+            strict: client.trust().strictness().is_strict(),
             cluster: status.name.to_string(),
             leader: status.leader.map(|node| client.node_name(node)),
             state_version: status.state_version,

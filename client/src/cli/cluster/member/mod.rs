@@ -171,11 +171,12 @@ impl Entry {
     async fn give_ticket(&self, context: &Context, client: &Client, version: u64) -> Done<String> {
         client.ticket(version).await?;
         let ticket = ticket_file(&client.trust().followed());
+        let pin = client.trust().followed().pin().map(|pin| format!(" --strict-pin {pin}")).unwrap_or_default();
         match self.ticket_file(context)? {
             Some(out) => {
                 out.write(ticket.as_bytes())?;
                 context.out.note(&format!(
-                    "unless it is running, start the node with `symbolond join --dir DIR --ticket {} --start GENESIS`",
+                    "unless it is running, start the node with `symbolond join --dir DIR --ticket {}{pin} --start GENESIS`",
                     escape::shell(&out.path)
                 ));
             }

@@ -79,7 +79,7 @@ fn check_identities(cluster: &Cluster, stated: &AccessState) -> Checked<()> {
     let owners = BTreeMap::from_iter(staying.map(|(name, client)| (client.key, name)));
     let Membership { members, departed, .. } = &cluster.membership;
     let of_nodes = BTreeSet::from_iter(members.values().map(|member| &member.key).chain(departed.values()));
-    for (name, ClientEntry { key, .. }) in &stated.clients {
+    for (name, ClientEntry { key, access, .. }) in &stated.clients {
         let problem = if let Some(owner) = owners.get(key).filter(|owner| **owner != name) {
             format!("this is the identity of client `{owner}`: make a new one")
         } else if let Some(owner) = cluster.replaced.get(key) {
@@ -89,6 +89,9 @@ fn check_identities(cluster: &Cluster, stated: &AccessState) -> Checked<()> {
             )
         } else if of_nodes.contains(key) && present.get(name).is_some_and(|old| old.key != *key) {
             "this is the identity of a node: make a new one".to_owned()
+        } else if cluster.unproved.contains(key) && !access.steward_grants().is_empty() {
+            "this cluster is strict: give the whole .pub file of an identity from `symbolon identity new --strict`"
+                .to_owned()
         } else {
             continue;
         };

@@ -19,6 +19,7 @@ use symbolon_client::{CreateOptions, EarlierSigning, KeyPolicy, Name, PlanOption
 use symbolon_protocol::backup::custodian::{Custodian, Custody};
 use symbolon_protocol::id::{ClusterId, Digest, KeyId};
 use symbolon_protocol::internal::config::{AccessState, AtomicChange, Difference, Piece};
+use symbolon_protocol::internal::strict::Opening;
 use symbolon_protocol::kind::KeyKind;
 use symbolon_protocol::request::Command;
 use symbolon_protocol::state::records::ClientRecord;
@@ -102,6 +103,8 @@ pub(super) enum Work {
     SetCustodians {
         custody: Custody,
         custodians: Vec<Custodian>,
+        /// Those of the custodians whose public files are for a strict cluster.
+        openings: Vec<Opening>,
     },
     /// Stops unless these custodians are in force.
     AwaitCustodians(Custody),

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::cli::backup::custodian::PublicFile;
 use symbolon_client::mounts::{Engine, Mount};
 use symbolon_client::settings::Setting;
 use symbolon_client::{ClassRules, KeyClass, Name};
@@ -81,7 +82,7 @@ fn step(
 
 pub(super) fn custody(
     file: &File,
-    loaded: &BTreeMap<String, Custodian>,
+    loaded: &BTreeMap<String, PublicFile>,
     cluster: &Cluster,
     warnings: &mut Vec<String>,
 ) -> Checked<Planned<Option<Custody>>> {
@@ -94,7 +95,7 @@ pub(super) fn custody(
     let place = Place::of("custodians");
     let mut custodians = Vec::new();
     for (name, member) in &stated.members {
-        custodians.push(custodian(name, member, loaded.get(name), cluster)?);
+        custodians.push(custodian(name, member, loaded.get(name).map(|file| &file.value), cluster)?);
     }
     let count = custodians.len();
     let Some(threshold) = Threshold::new(stated.threshold, count) else {
@@ -125,7 +126,8 @@ pub(super) fn custody(
     }
     let mut change = Change::new(difference, Restrictions::loosened_if(latest.is_some()));
     change.widens.push(format!("{custody} can restore every included key"));
-    let step = Step::new(Work::SetCustodians { custody: custody.clone(), custodians }, change);
+    let openings = loaded.values().filter_map(|file| file.proof.clone()).collect();
+    let step = Step::new(Work::SetCustodians { custody: custody.clone(), custodians, openings }, change);
     Ok(Planned { wanted: Some(custody), steps: vec![step] })
 }
 

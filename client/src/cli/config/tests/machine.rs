@@ -172,6 +172,7 @@ impl Machine {
             removed: Vec::new(),
             suspended: Vec::new(),
             replaced: BTreeMap::new(),
+            unproved: std::collections::BTreeSet::new(),
         }
     }
 

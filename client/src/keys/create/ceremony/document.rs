@@ -9,7 +9,7 @@ use symbolon_protocol::ceremony::{Anchor, Facts, Record};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::{Name, NodeId};
-use symbolon_protocol::internal::strict::chain_on_curve;
+use symbolon_protocol::internal::strict::{Vouchers, chain_on_curve};
 use symbolon_protocol::membership::{Followed, Link};
 use symbolon_protocol::request::{Action, AsCommand as _};
 use symbolon_protocol::state::ceremonies::Spoken;
@@ -93,6 +93,8 @@ struct Evidence {
     record: String,
     anchor: Option<String>,
     links: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    vouchers: Option<String>,
 }
 
 fn rfc3339(ms: u64) -> String {
@@ -121,17 +123,73 @@ impl CeremonyFile {
     /// # Errors
     /// `verification_failed`, naming the check that failed.
     pub fn parse(text: &str, genesis: &Genesis) -> Result<Self, Error> {
+        let parsed = VouchedCeremony::parse(text, genesis)?;
+        if !parsed.vouchers.is_empty() {
+            let error = Error::new(
+                ErrorCode::Unsupported,
+                "this type has no room for the vouchers of a strict cluster's record",
+            );
+            return Err(error.with_hint("use `symbolon ceremony verify`"));
+        }
+        Ok(parsed.file)
+    }
+
+    /// Encodes the record as a JSON file.
+    ///
+    /// # Errors
+    /// `verification_failed` if it does not verify.
+    pub fn to_json(&self, genesis: &Genesis) -> Result<String, Error> {
+        VouchedCeremony::from(self.clone()).to_json(genesis)
+    }
+
+    /// Verifies every signature. Returns the proved facts, and the history entry with the record's digest if the
+    /// ceremony was closed.
+    ///
+    /// # Errors
+    /// A message that names the check that failed.
+    pub fn verify(&self, genesis: &Genesis) -> Result<(Facts, Option<u64>), String> {
+        VouchedCeremony::from(self.clone()).verify(genesis)
+    }
+}
+
+/// A ceremony's file with the vouchers of its closing request, which a strict cluster's history covers. Any release may
+/// change this.
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+pub struct VouchedCeremony {
+    pub(super) file: CeremonyFile,
+    pub(super) vouchers: Vouchers,
+}
+
+impl From<CeremonyFile> for VouchedCeremony {
+    fn from(file: CeremonyFile) -> Self {
+        Self { file, vouchers: Vouchers::default() }
+    }
+}
+
+impl std::ops::Deref for VouchedCeremony {
+    type Target = CeremonyFile;
+
+    fn deref(&self) -> &CeremonyFile {
+        &self.file
+    }
+}
+
+impl VouchedCeremony {
+    /// As [`CeremonyFile::parse`].
+    pub fn parse(text: &str, genesis: &Genesis) -> Result<Self, Error> {
         let whole: Value =
             serde_json::from_str(text).map_err(|error| failed(format!("this is not a ceremony record: {error}")))?;
         let evidence = whole.get("evidence").unwrap_or(&Value::Null);
         let evidence = Evidence::deserialize(evidence)
             .map_err(|error| failed(format!("this is not a ceremony record: {error}")))?;
         let read = || -> Result<Self, String> {
-            Ok(Self {
+            let file = CeremonyFile {
                 record: from_hex(&evidence.record)?,
                 anchor: evidence.anchor.as_deref().map(from_hex).transpose()?,
                 links: from_hex(&evidence.links)?,
-            })
+            };
+            Ok(Self { file, vouchers: evidence.vouchers.as_deref().map(from_hex).transpose()?.unwrap_or_default() })
         };
         let file = read().map_err(|what| failed(format!("the evidence is damaged: {what}")))?;
         let again = serde_json::to_value(file.whole(genesis)?).map_err(|error| failed(error.to_string()))?;
@@ -141,10 +199,7 @@ impl CeremonyFile {
         Err(failed("the record differs from what was signed".to_owned()))
     }
 
-    /// Encodes the record as a JSON file.
-    ///
-    /// # Errors
-    /// `verification_failed` if it does not verify.
+    /// As [`CeremonyFile::to_json`].
     pub fn to_json(&self, genesis: &Genesis) -> Result<String, Error> {
         let text = serde_json::to_string_pretty(&self.whole(genesis)?).map_err(|error| failed(error.to_string()))?;
         Ok(text + "\n")
@@ -155,19 +210,19 @@ impl CeremonyFile {
             record: to_hex(&self.record),
             anchor: self.anchor.as_ref().map(to_hex),
             links: to_hex(&self.links),
+            vouchers: (!self.vouchers.is_empty()).then(|| to_hex(&self.vouchers)),
         };
         Ok(Whole { ceremony: self.document(genesis)?, evidence })
     }
 
-    /// Verifies every signature. Returns the proved facts, and the history entry with the record's digest if the
-    /// ceremony was closed.
-    ///
-    /// # Errors
-    /// A message that names the check that failed.
+    /// As [`CeremonyFile::verify`].
     pub fn verify(&self, genesis: &Genesis) -> Result<(Facts, Option<u64>), String> {
         let followed = self.followed(genesis)?;
         let facts = self.record.verify(&followed)?;
-        let anchor = self.anchor.as_ref().map(|anchor| anchor.verify(&followed, &facts, &self.record.digest()));
+        let anchor = self
+            .anchor
+            .as_ref()
+            .map(|anchor| anchor.verify_vouched(&followed, &facts, &self.record.digest(), &self.vouchers));
         Ok((facts, anchor.transpose()?))
     }
 

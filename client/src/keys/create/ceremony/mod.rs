@@ -13,6 +13,7 @@ use symbolon_protocol::ceremony::{Anchor, Record};
 use symbolon_protocol::certificate::KeyCertificate;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, Name, NodeId, RequestId};
+use symbolon_protocol::internal::strict::Vouchers;
 use symbolon_protocol::membership::Link as SignedLink;
 use symbolon_protocol::purpose::KeyPurpose;
 use symbolon_protocol::request::{Action, AsCommand, RequestBody, VersionSelector, check_value_of};
@@ -21,7 +22,7 @@ use symbolon_protocol::state::view::StatusView;
 use symbolon_protocol::suite::{KeySuite, RsaSize};
 use symbolon_protocol::wire::decode;
 
-pub use self::document::CeremonyFile;
+pub use self::document::{CeremonyFile, VouchedCeremony};
 use crate::access::approvals::{Proposal, Said};
 use crate::base::error::Error;
 use crate::keys::create::generation::{CreateOptions, Created, KeyKind, NewKey};
@@ -230,20 +231,34 @@ impl Client {
     /// before, `unsupported` in a strict cluster, and the [general errors](Client#the-error-table) of a change.
     pub async fn close_ceremony(&self, file: &mut CeremonyFile) -> Result<(), Error> {
         if self.trust().is_strict() {
-            let message = "a strict cluster cannot close a ceremony, since the record has no room for its vouchers";
-            return Err(Error::new(ErrorCode::Unsupported, message).with_hint("the key works without it"));
+            let error = Error::new(
+                ErrorCode::Unsupported,
+                "this type has no room for the vouchers of a strict cluster's record",
+            );
+            return Err(error.with_hint("use `symbolon ceremony record`"));
         }
+        *file = self.close_vouched_ceremony(file.clone()).await?.file;
+        Ok(())
+    }
+
+    /// Like [`Client::close_ceremony`], also in a strict cluster.
+    #[doc(hidden)]
+    pub async fn close_vouched_ceremony(&self, mut file: CeremonyFile) -> Result<VouchedCeremony, Error> {
         let key = file.record.certificate.core.key;
         let digest = file.record.digest();
         let prepared = self.prepare_for(Action::CloseCeremony { record: digest }, key, VersionSelector::All)?;
         let id = prepared.id;
         let signed = prepared.change.as_ref().map(|change| change.request().clone());
+        let vouchers = prepared.change.as_ref().map(|change| change.vouchers().clone()).unwrap_or_default();
         let committed = self.commit(prepared, Some(key), None).await?;
         let lost = || Error::from(bad("answers without a proof that the record is in the history")).of_request(id);
         let (request, enforcement) = signed.zip(committed.enforcement).ok_or_else(lost)?;
         file.anchor = Some(Anchor { request, outcome: committed.outcome, report: enforcement.report });
         file.links = self.links_now();
-        file.verify(self.trust().genesis()).map(drop).map_err(|what| Error::from(bad(what)).of_request(id))
+        let file =
+            VouchedCeremony { file, vouchers: if self.trust().is_strict() { vouchers } else { Vouchers::default() } };
+        file.verify(self.trust().genesis()).map_err(|what| Error::from(bad(what)).of_request(id))?;
+        Ok(file)
     }
 }
 

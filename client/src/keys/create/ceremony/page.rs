@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use super::VouchedCeremony;
 use symbolon_protocol::genesis::Genesis;
 
 use super::document::{CeremonyFile, Document};
@@ -26,6 +27,13 @@ impl CeremonyFile {
     ///
     /// # Errors
     /// `verification_failed` if the record does not verify.
+    pub fn to_html(&self, genesis: &Genesis) -> Result<String, Error> {
+        VouchedCeremony::from(self.clone()).to_html(genesis)
+    }
+}
+
+impl VouchedCeremony {
+    /// As [`CeremonyFile::to_html`].
     pub fn to_html(&self, genesis: &Genesis) -> Result<String, Error> {
         Ok(html(&self.document(genesis)?))
     }

@@ -88,7 +88,11 @@ impl Node {
         };
         let config = tls::client_server_config(&Identity::from_seed(&[number; 32])).unwrap();
         let limits = AcceptLimits { max_connections: 16, max_per_ip: 16, handshake_timeout: PATIENCE };
-        let connections = serve::incoming(listener, serve::Acceptor::new(config, None), limits);
+        let connections = serve::incoming(
+            listener,
+            serve::Acceptor::new(config, symbolon_rpc::strict::Vouching::of_genesis(&genesis())),
+            limits,
+        );
         let service = SymbolonServer::new(node.clone());
         tokio::spawn(serve::server().add_service(service).serve_with_incoming(connections));
         node
@@ -131,6 +135,7 @@ impl Symbolon for Node {
             time_ms: now_ms(),
             release: String::new(),
             state_version: self.script.state_version,
+            strict: false,
         }))
     }
     async fn show_genesis(&self, _: Request<GenesisRequest>) -> Answer<GenesisReply> {

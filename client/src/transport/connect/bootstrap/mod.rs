@@ -54,6 +54,8 @@ pub struct Bootstrap {
     genesis: Genesis,
     /// The endpoints to save; empty if the addresses in the genesis file suffice.
     endpoints: Vec<String>,
+    /// Whether the node says that the cluster is strict, which its genesis does not show after a switch.
+    claims_strictness: bool,
 }
 
 impl Bootstrap {
@@ -102,7 +104,7 @@ impl Bootstrap {
                 format!("its answer is not the genesis file of cluster {cluster}"),
             )
         })?;
-        Ok(Self { endpoints: endpoints(&genesis, link.address(), node), genesis })
+        Ok(Self { endpoints: endpoints(&genesis, link.address(), node), genesis, claims_strictness: hello.strict })
     }
 
     /// The cluster's genesis file.

@@ -15,7 +15,7 @@ use symbolon_files::output::{Output, PUBLIC, create_new};
 use symbolon_files::secret::{SecretFile, show_path};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::identity::PublicKey;
-use symbolon_protocol::internal::strict::Strictness;
+use symbolon_protocol::internal::strict::{Pin, Strictness};
 
 use super::Bootstrap;
 use crate::base::directories::config_file;
@@ -30,6 +30,7 @@ pub const ENVIRONMENT_FILE: &str = "connection.env";
 
 const ENVIRONMENT_BYTES: usize = 64 << 10;
 const REQUIRE_MAJORITY: &str = "SYMBOLON_REQUIRE_MAJORITY";
+const STRICT_PIN: &str = "SYMBOLON_STRICT_PIN";
 
 /// The files of a connection.
 #[derive(Debug, Clone)]
@@ -69,12 +70,14 @@ impl Bootstrap {
         let second_factor = named_file("--second-factor", given.second_factor.as_deref())?;
         let identity = named_file("--identity", given.identity.as_deref())?;
         let identity = identity.map_or_else(|| config_file("identity"), Ok)?;
-        let genesis = match self.genesis_of_profile(&Profiles::load()?, name, &identity)? {
+        let profiles = Profiles::load()?;
+        let genesis = match self.genesis_of_profile(&profiles, name, &identity)? {
             Some(genesis) => genesis,
             // Clusters may share a name, as a restored one does with its original.
             None => config_file(&format!("{:.16}.genesis", self.genesis.cluster_id().to_string()))?,
         };
-        let saved = self.save_files(genesis, identity)?;
+        let pin = self.pin_of(given.pin().or_else(|| profiles.profiles.get(name)?.pin()))?;
+        let saved = self.save_files(genesis, identity, pin)?;
         Profiles::update(|all| {
             self.genesis_of_profile(all, name, &saved.identity)?;
             // A default profile would hide the cluster of the default genesis file.
@@ -88,6 +91,7 @@ impl Bootstrap {
             });
             profile.second_factor = second_factor.or(profile.second_factor.take());
             profile.require_majority |= given.require_majority;
+            profile.strict_pin = pin.map(|pin| pin.to_string());
             for endpoint in &self.endpoints {
                 if !profile.endpoints.contains(endpoint) {
                     profile.endpoints.push(endpoint.clone());
@@ -114,14 +118,21 @@ impl Bootstrap {
     pub fn save_service(&self, directory: &Path, given: &Connection) -> Result<Saved, Error> {
         let directory = absolute(directory)?;
         let path = directory.join(ENVIRONMENT_FILE);
-        let majority = if given.require_majority { format!("{REQUIRE_MAJORITY}=1\n") } else { majority_lines(&path)? };
-        let saved = self.save_files(directory.join("genesis"), directory.join("identity"))?;
+        let majority =
+            if given.require_majority { format!("{REQUIRE_MAJORITY}=1\n") } else { lines_of(&path, REQUIRE_MAJORITY)? };
+        let lines = lines_of(&path, STRICT_PIN)?;
+        let saved_pin = lines.lines().rev().find_map(|line| line.strip_prefix(STRICT_PIN)?.strip_prefix('='));
+        let pin = self.pin_of(given.pin().or(saved_pin.filter(|pin| !pin.is_empty())))?;
+        // A pin in another spelling stays as it is.
+        let pinned = pin.map_or_else(|| lines.clone(), |pin| format!("{STRICT_PIN}={pin}\n"));
+        let saved = self.save_files(directory.join("genesis"), directory.join("identity"), pin)?;
         let mut text =
             format!("SYMBOLON_GENESIS={}\nSYMBOLON_IDENTITY={}\n", shell(&saved.genesis), shell(&saved.identity));
         if !self.endpoints.is_empty() {
             text += &format!("SYMBOLON_ENDPOINTS={}\n", shell(self.endpoints.join(",")));
         }
         text += &majority;
+        text += &pinned;
         let written = Output::new(&path).and_then(|file| file.write(text.as_bytes()));
         written.map_err(|error| Error::file("write", &path, &error))?;
         Ok(saved)
@@ -145,7 +156,26 @@ impl Bootstrap {
         Err(error.with_hint("choose another name with --save-as"))
     }
 
-    fn save_files(&self, genesis: PathBuf, identity: PathBuf) -> Result<Saved, Error> {
+    /// The pin that a cluster which has switched needs, and that no other has.
+    fn pin_of(&self, given: Option<&str>) -> Result<Option<Pin>, Error> {
+        let invalid = |message: String| {
+            let hint = "an administrator's `symbolon cluster strict status` shows whether the cluster has a pin";
+            Error::new(ErrorCode::InvalidArgument, message).with_hint(hint)
+        };
+        match (given, Strictness::of(&self.genesis)) {
+            (Some(pin), Strictness::Off) => {
+                pin.parse().map(Some).map_err(|error| invalid(format!("--strict-pin: {error}")))
+            }
+            (Some(_), Strictness::Strict) => Err(invalid("this cluster was created strict, and has no pin".to_owned())),
+            (None, Strictness::Off) if self.claims_strictness => {
+                Err(invalid("this cluster has switched to strictness: give its pin with --strict-pin".to_owned()))
+            }
+            (None, _) => Ok(None),
+        }
+    }
+
+    fn save_files(&self, genesis: PathBuf, identity: PathBuf, pin: Option<Pin>) -> Result<Saved, Error> {
+        let strictness = pin.map_or_else(|| Strictness::of(&self.genesis), |_| Strictness::Strict);
         let has_genesis = genesis.symlink_metadata().is_ok();
         if has_genesis && load_genesis(&genesis)? != self.genesis {
             let message = format!("{} is the genesis file of another cluster", show_path(&genesis));
@@ -154,13 +184,13 @@ impl Bootstrap {
         }
         let is_new = identity.symlink_metadata().is_err();
         let public_key = if is_new {
-            let new = Strictness::of(&self.genesis).generate(&mut OsRng);
+            let new = strictness.generate(&mut OsRng);
             let hint = "check that you may write there, and remove a .pub file whose identity is gone";
             keyfile::create(&identity, &new).map_err(|error| error.with_hint(hint))?;
             new.public()
         } else {
             let existing = keyfile::load(&identity)?;
-            if Strictness::of(&self.genesis).is_strict() && !Strictness::of_identity(&existing).is_strict() {
+            if strictness.is_strict() && !Strictness::of_identity(&existing).is_strict() {
                 let message = format!("this cluster is strict, and {} commits to no ML-DSA key", show_path(&identity));
                 let hint = "choose another directory, or move that file and its .pub file away";
                 return Err(Error::new(ErrorCode::InvalidArgument, message).with_hint(hint));
@@ -176,13 +206,13 @@ impl Bootstrap {
     }
 }
 
-/// The lines of an environment file that mention [`REQUIRE_MAJORITY`]; none if there is no such file.
-fn majority_lines(path: &Path) -> Result<String, Error> {
+/// The lines of an environment file that mention a variable; none if there is no such file.
+fn lines_of(path: &Path, variable: &str) -> Result<String, Error> {
     let text = match read_text(path, ENVIRONMENT_BYTES) {
         Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
         read => read.map_err(|error| Error::file("read", path, &error))?,
     };
-    Ok(text.lines().filter(|line| line.contains(REQUIRE_MAJORITY)).flat_map(|line| [line, "\n"]).collect())
+    Ok(text.lines().filter(|line| line.contains(variable)).flat_map(|line| [line, "\n"]).collect())
 }
 
 /// The absolute path of the existing file that an option names. An empty variable names none.

@@ -56,6 +56,7 @@ impl ConnectionArgs {
             second_factor: path("second_factor", &self.given.second_factor).or(saved.second_factor),
             endpoints: if endpoints.is_empty() { saved.endpoints } else { endpoints },
             require_majority: self.given.require_majority || saved.require_majority,
+            strict_pin: self.given.pin().filter(|_| counts("strict_pin")).map(str::to_owned).or(saved.strict_pin),
         })
     }
 }

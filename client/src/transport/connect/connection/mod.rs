@@ -16,8 +16,9 @@ pub use self::args::ConnectionArgs;
 use crate::base::directories::{config_file, directory};
 use crate::base::error::Error;
 use crate::transport::client::Client;
-use crate::transport::connect::config::Config;
+use crate::transport::connect::config::{Config, load_genesis};
 use crate::transport::connect::factor::SecondFactor;
+use crate::trust::Trust;
 
 /// The files and addresses of one connection.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +55,15 @@ pub struct Connection {
     #[cfg_attr(feature = "clap", arg(value_parser = clap::builder::FalseyValueParser::new()))]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub require_majority: bool,
+    /// Pin of a cluster that has switched to strictness, from an administrator's `cluster strict status`
+    #[cfg_attr(feature = "clap", arg(long, global = true, env = "SYMBOLON_STRICT_PIN", hide_env_values = true))]
+    #[cfg_attr(feature = "clap", arg(value_name = "PIN"))]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub strict_pin: Option<String>,
+}
+
+fn state_directory() -> Option<PathBuf> {
+    directory("XDG_STATE_HOME", ".local/state")
 }
 
 /// Reads a field that was released as a plain path, with the errors of a [`SecretFile`].
@@ -63,13 +73,14 @@ fn secret_path<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Path
 
 impl fmt::Debug for Connection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { genesis, identity, second_factor, endpoints, require_majority } = self;
+        let Self { genesis, identity, second_factor, endpoints, require_majority, strict_pin } = self;
         f.debug_struct("Connection")
             .field("genesis", genesis)
             .field("identity", &identity.as_ref().map(|path| SecretFile::new("identity", path)))
             .field("second_factor", &second_factor.as_ref().map(|path| SecretFile::new("second_factor", path)))
             .field("endpoints", endpoints)
             .field("require_majority", require_majority)
+            .field("strict_pin", strict_pin)
             .finish()
     }
 }
@@ -91,6 +102,21 @@ impl Connection {
         self.identity.clone().map_or_else(|| config_file("identity"), Ok)
     }
 
+    /// The pin, unless it is missing or empty.
+    pub(crate) fn pin(&self) -> Option<&str> {
+        self.strict_pin.as_deref().filter(|pin| !pin.trim().is_empty())
+    }
+
+    /// What this machine knows of the cluster without asking it. Any release may change this.
+    ///
+    /// # Errors
+    /// `local_file` if the genesis file cannot be used, and as [`Trust::pin_switch`].
+    #[doc(hidden)]
+    pub fn trust(&self) -> Result<Trust, Error> {
+        let trust = Trust::new(load_genesis(&self.genesis_path()?)?, state_directory().as_deref());
+        self.pin().map_or(Ok(()), |pin| trust.pin_switch(pin)).map(|()| trust)
+    }
+
     /// Reads the connection's files into a [`Config`].
     ///
     /// # Errors
@@ -101,17 +127,18 @@ impl Connection {
         let endpoints = self.endpoints.iter().map(|text| address(text)).collect::<Result<_, _>>();
         config.endpoints =
             endpoints.map_err(|why| Error::new(ErrorCode::InvalidArgument, format!("endpoint {why}")))?;
-        config.state = directory("XDG_STATE_HOME", ".local/state");
+        config.state = state_directory();
         Ok(config)
     }
 
-    /// Makes a client from what [`Connection::load`] returned, and applies `require_majority`, for which a [`Config`]
-    /// has no field.
+    /// Makes a client from what [`Connection::load`] returned, and applies `require_majority` and `strict_pin`, for which
+    /// a [`Config`] has no fields.
     ///
     /// # Errors
-    /// As [`Client::connect`].
+    /// As [`Client::connect`] and [`Trust::pin_switch`].
     pub async fn connect(&self, config: Config) -> Result<Client, Error> {
         let client = Client::connect(config).await?;
+        self.pin().map_or(Ok(()), |pin| client.trust().pin_switch(pin))?;
         Ok(if self.require_majority { client.without_fallback() } else { client })
     }
 }

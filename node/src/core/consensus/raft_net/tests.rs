@@ -46,7 +46,7 @@ const CLUSTER: ClusterId = ClusterId::from_bytes([7; 32]);
 fn client(reply: FixedReply) -> Client {
     let voters = (1..=3).map(|number| (node(number), identity(number).public())).collect();
     let elections =
-        Arc::new(Elections::new(node(1), (CLUSTER, Strictness::Off), vec![voters], &Arc::new(Clock::new(Still))));
+        Arc::new(Elections::new(node(1), (CLUSTER, Arc::default()), vec![voters], &Arc::new(Clock::new(Still))));
     let append = (Duration::from_secs(5), Arc::new(RoundTrips::new(&Timing::default())));
     let network = RaftNetwork::new(node(1), reply, MemoryStore::default(), 3, append, elections);
     RaftPeer { network, target: Some(node(2)) }

@@ -85,10 +85,10 @@ impl<P: Platform> SnapshotTransfer<P> {
         let equivocators = self.lease.equivocators();
         let mut signatures =
             Vec::from_iter(signatures.iter().filter(|(node, _)| !equivocators.contains(node)).copied());
-        if self.cx.vouchers.is_strict() {
+        if let Some(scope) = self.cx.vouchers.scope() {
             signatures.truncate(limits::MEMBERS);
             signatures.retain(|(node, signature)| {
-                voters.get(node).is_some_and(|key| vouchers.cover(&self.cx.cluster, *key, *signature))
+                voters.get(node).is_some_and(|key| vouchers.cover(scope, *key, *signature))
             });
         }
         let offer = (from, vote, snapshot);
@@ -191,7 +191,12 @@ impl<P: Platform> SnapshotTransfer<P> {
     pub(crate) async fn exchange_signatures(&self) -> Result<(), Refusal> {
         let Ok(Some(snapshot)) = self.store.current() else { return Ok(()) };
         let head = snapshot.head().or_stop(&self.cx)?;
-        let known = self.store.signatures(head.index).or_stop(&self.cx)?;
+        let mut known = self.store.signatures(head.index).or_stop(&self.cx)?;
+        if self.cx.vouchers.is_strict() {
+            // Signatures from before a switch are exchanged again.
+            let vouchers = self.store.vouchers(known.keys().copied()).or_stop(&self.cx)?;
+            known.retain(|_, signature| !vouchers.listing([&*signature]).is_empty());
+        }
         let Some(own) = known.get(&self.cx.me).copied() else {
             // The node crashed between building the snapshot and signing it.
             return self.sign_head(&head).or_stop(&self.cx);

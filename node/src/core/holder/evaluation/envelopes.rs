@@ -237,11 +237,11 @@ impl<P: Platform> Evaluations<P> {
     /// Puts the voucher for a holder's agreement into its reply. In a strict cluster, a reply without one counts as no
     /// answer.
     fn with_voucher(&self, holder: NodeId, mut answer: HolderAnswer, offered: &Vouchers) -> Option<HolderAnswer> {
-        if self.cx.vouchers.is_strict()
+        if let Some(scope) = self.cx.vouchers.scope()
             && let HolderAnswer::Decided { reply: Some(reply), .. } = &mut answer
         {
             let identity = identity_of(&self.cx.tables, holder).ok()??;
-            reply.vouchers = offered.select(&self.cx.cluster, &[reply.agreement.signed_by(identity)]).ok()?;
+            reply.vouchers = offered.select(scope, &[reply.agreement.signed_by(identity)]).ok()?;
         }
         Some(answer)
     }

@@ -65,7 +65,7 @@ fn both_libraries_expand_a_seed_to_one_identity_and_only_one_draws_randomness() 
     let [third, fourth] = twice(&reproducible);
     assert_eq!(third, fourth);
     for voucher in [first, third] {
-        assert_eq!(altered(&voucher, 0, &[]).verify(&hedged.public(), &CLUSTER), Ok(()));
+        assert_eq!(altered(&voucher, 0, &[]).verify(&hedged.public(), &CLUSTER.into()), Ok(()));
     }
 }
 
@@ -109,7 +109,7 @@ fn the_scalar_does_not_help_to_make_a_voucher() {
     let forgery = forge(&identity, b"forged");
     let voucher = vouch(&identity, &[sign(&identity, b"own")]).unwrap();
     let swapped = altered(&voucher, SIGNATURES_AT, forgery.as_bytes());
-    assert_eq!(swapped.verify(&public, &CLUSTER), Err(VoucherError::Invalid));
+    assert_eq!(swapped.verify(&public, &CLUSTER.into()), Err(VoucherError::Invalid));
 
     let signatures = BTreeSet::from([forgery]);
     let ml_dsa_signature = key_of(&forger).ml_dsa.sign(&message(&public, &CLUSTER, &signatures).unwrap()).unwrap();
@@ -119,7 +119,7 @@ fn the_scalar_does_not_help_to_make_a_voucher() {
     let scalar: Scalar = key_of(&identity).scalar();
     let solved = EdwardsPoint::mul_base(&(scalar - by_forger.opening.tweak())).compress().0;
     for inner in [&encode(&by_forger)[1..KEY_AT], &encode(&voucher)[1..KEY_AT], &solved] {
-        assert_eq!(altered(&by_forger, 1, inner).verify(&public, &CLUSTER), Err(VoucherError::OtherIdentity));
+        assert_eq!(altered(&by_forger, 1, inner).verify(&public, &CLUSTER.into()), Err(VoucherError::OtherIdentity));
     }
 }
 
@@ -128,16 +128,19 @@ fn a_voucher_counts_only_unchanged_for_its_identity_and_cluster() {
     let identity = committing_identity(&SEED);
     let voucher = altered(&vouch(&identity, &[sign(&identity, b"own")]).unwrap(), 0, &[]);
     // The first result is cached, and must not answer the other questions.
-    assert_eq!(voucher.verify(&identity.public(), &CLUSTER), Ok(()));
-    assert_eq!(voucher.verify(&identity.public(), &ClusterId::from_bytes([8; 32])), Err(VoucherError::Invalid));
-    assert_eq!(voucher.verify(&committing_identity(&[4; 32]).public(), &CLUSTER), Err(VoucherError::OtherIdentity));
+    assert_eq!(voucher.verify(&identity.public(), &CLUSTER.into()), Ok(()));
+    assert_eq!(voucher.verify(&identity.public(), &ClusterId::from_bytes([8; 32]).into()), Err(VoucherError::Invalid));
+    assert_eq!(
+        voucher.verify(&committing_identity(&[4; 32]).public(), &CLUSTER.into()),
+        Err(VoucherError::OtherIdentity)
+    );
 
     let encoded = encode(&voucher);
     assert_eq!(encoded.len(), 3_833);
     for at in (1..encoded.len()).step_by(31).chain([encoded.len() - 1]) {
         let mut changed = encoded.clone();
         changed[at] ^= 1;
-        let is_valid = |changed: Voucher| changed.verify(&identity.public(), &CLUSTER).is_ok();
+        let is_valid = |changed: Voucher| changed.verify(&identity.public(), &CLUSTER.into()).is_ok();
         assert!(!decode(&changed).is_ok_and(is_valid), "byte {at}");
     }
 }
@@ -147,9 +150,9 @@ fn a_signature_is_covered_only_by_a_voucher_of_its_signer_that_lists_it() {
     let [identity, other] = [SEED, [4; 32]].map(|seed| committing_identity(&seed));
     let [listed, unlisted] = [b"a", b"b"].map(|payload| sign(&identity, payload));
     let vouchers = Vouchers::from(vouch(&identity, &[listed]).unwrap());
-    assert!(vouchers.cover(&CLUSTER, identity.public(), listed));
-    assert!(!vouchers.cover(&CLUSTER, identity.public(), unlisted));
-    assert!(!vouchers.cover(&CLUSTER, other.public(), listed));
+    assert!(vouchers.cover(&CLUSTER.into(), identity.public(), listed));
+    assert!(!vouchers.cover(&CLUSTER.into(), identity.public(), unlisted));
+    assert!(!vouchers.cover(&CLUSTER.into(), other.public(), listed));
     assert_eq!(Vouchers::from_field(&vouchers.to_field()), Ok(vouchers));
 }
 
@@ -160,10 +163,10 @@ fn a_voucher_covers_a_limited_number_of_signatures() {
     assert_eq!(vouch(&identity, &[]), Err(VoucherError::SignatureCount));
     assert_eq!(vouch(&identity, &signatures), Err(VoucherError::SignatureCount));
     let full = vouch(&identity, &signatures[1..]).unwrap();
-    assert_eq!(altered(&full, 0, &[]).verify(&identity.public(), &CLUSTER), Ok(()));
+    assert_eq!(altered(&full, 0, &[]).verify(&identity.public(), &CLUSTER.into()), Ok(()));
     let mut overfull = altered(&full, 0, &[]);
     overfull.signatures.insert(signatures[0]);
-    assert_eq!(overfull.verify(&identity.public(), &CLUSTER), Err(VoucherError::SignatureCount));
+    assert_eq!(overfull.verify(&identity.public(), &CLUSTER.into()), Err(VoucherError::SignatureCount));
 }
 
 #[test]
@@ -183,4 +186,23 @@ fn the_published_vector_is_reproduced() {
         std::fs::write(FILE, format!("{vector:#}\n")).unwrap();
     }
     assert_eq!(serde_json::from_slice::<Value>(&std::fs::read(FILE).unwrap()).unwrap(), vector);
+}
+
+#[test]
+fn a_plain_node_signs_as_before_and_its_vouchers_count_only_once_a_switch_has_bound_its_key() {
+    use crate::base::identity::committing::vouching_identity;
+
+    let plain = Identity::from_seed(&[5; 32]);
+    let node = vouching_identity(&plain);
+    let signature = node.sign(Domain::Head, &CLUSTER, b"head");
+    assert_eq!((node.public(), signature), (plain.public(), plain.sign(Domain::Head, &CLUSTER, b"head")));
+    let vouchers = Vouchers::of_own(&node, &CLUSTER, &signature).unwrap();
+    let binding =
+        |seed| VoucherScope::switched(CLUSTER, [(plain.public(), committing_identity(&[seed; 32]).public())].into());
+    for (scope, counts) in [(binding(5), true), (binding(6), false), (CLUSTER.into(), false)] {
+        assert_eq!(vouchers.cover(&scope, plain.public(), signature), counts);
+    }
+    let forger = forging_identity(&plain);
+    let forged = forger.sign(Domain::Head, &CLUSTER, b"forged");
+    assert!(!Vouchers::of_own(&forger, &CLUSTER, &forged).unwrap().cover(&binding(5), plain.public(), forged));
 }

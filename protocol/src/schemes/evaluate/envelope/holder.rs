@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use super::reply_key::Replier;
+use crate::format::v5::strictness::Strictness;
 use curve25519_dalek_5::RistrettoPoint;
 use rand_core::{CryptoRng, RngCore};
 use zeroize::Zeroizing;
@@ -86,23 +88,24 @@ impl<'a> Prover<'a> {
         released: &[Partials],
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Result<Option<Reply>, Refusal> {
-        seal(self.offer, released, host.identity(), keys, host.boot_ms(), rng)
+        let strictness = Strictness::from_flag(host.is_strict());
+        let replier = Replier { identity: host.identity(), strictness, boot_ms: host.boot_ms() };
+        seal(self.offer, released, replier, keys, rng)
     }
 }
 
 fn seal(
     offer: &Offer,
     released: &[Partials],
-    identity: &Identity,
+    replier: Replier<'_>,
     keys: &ReplyKeys,
-    boot_ms: u64,
     rng: &mut (impl RngCore + CryptoRng),
 ) -> Result<Option<Reply>, Refusal> {
     let Some(first) = released.first() else { return Ok(None) };
     let node = first.key.share()?.node();
     let cluster = &first.key.core().cluster;
     let invalid = || Refusal::new(ErrorCode::InvalidArgument, "the client's keys for replies are invalid");
-    let agreed = keys.get_or_agree(offer, cluster, node, identity, boot_ms, rng).ok_or_else(invalid)?;
+    let agreed = keys.get_or_agree(offer, cluster, node, replier, rng).ok_or_else(invalid)?;
     let mut nonce = [0; 12];
     let mut random = Zeroizing::new([0; 32]);
     rng.fill_bytes(&mut nonce);
@@ -143,7 +146,8 @@ pub fn forge_reply(
     };
     let mut partials = Partials::compute(digest, &key, &points).ok()?;
     partials.halves.iter_mut().for_each(|half| *half *= curve25519_dalek_5::Scalar::from(factor));
-    seal(offer, &[partials], identity, &ReplyKeys::default(), 0, rng).ok()?
+    let replier = Replier { identity, strictness: Strictness::Off, boot_ms: 0 };
+    seal(offer, &[partials], replier, &ReplyKeys::default(), rng).ok()?
 }
 
 impl Scheme for Prover<'_> {

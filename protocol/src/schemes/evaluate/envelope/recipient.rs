@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::{Arc, Mutex};
 
+use crate::base::identity::scope::VoucherScope;
 use curve25519_dalek_5::RistrettoPoint;
 use rand_core::{CryptoRng, RngCore};
 use subtle::ConstantTimeEq as _;
@@ -216,8 +217,8 @@ impl Proved {
 
     /// Whether `holder` vouches for the key agreement under which these partials arrived.
     #[must_use]
-    pub fn is_vouched_by(&self, holder: PublicKey, cluster: &ClusterId, vouchers: &Vouchers) -> bool {
-        vouchers.find(cluster, &self.channel.1.agreement.signed_by(holder)).is_some()
+    pub fn is_vouched_by(&self, holder: PublicKey, scope: &VoucherScope, vouchers: &Vouchers) -> bool {
+        vouchers.find(scope, &self.channel.1.agreement.signed_by(holder)).is_some()
     }
 
     /// Whether the PRF values that [`Proved::combine`] takes come from a threshold of the certificate's own holders

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock};
 
+use crate::format::v5::strictness::Strictness;
 use aes_gcm::aead::{Aead as _, Payload};
 use aes_gcm::{Aes256Gcm, KeyInit as _};
 use hpke::aead::ExportOnlyAead;
@@ -18,8 +19,7 @@ use zeroize::Zeroizing;
 
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{ClusterId, Digest, NodeId};
-use crate::base::identity::committing::CommittingKey;
-use crate::base::identity::voucher::{Signed, Voucher, Vouchers};
+use crate::base::identity::voucher::{Signed, Vouchers};
 use crate::base::identity::{Identity, PublicKey, Signature, tagged_hash};
 use crate::base::memo::{Memo, insert_evicting, lock};
 use crate::base::wire::{Reader, Wire, WireError, Writer, joined};
@@ -182,12 +182,6 @@ impl Agreement {
         Signed { signer: holder, signature: self.signature }
     }
 
-    /// The holder's voucher for the agreement that it has just made; none unless its identity is committing.
-    fn vouchers(&self, identity: &Identity, cluster: &ClusterId) -> Option<Vouchers> {
-        let Some(key) = CommittingKey::of(identity) else { return Some(Vouchers::default()) };
-        Voucher::new(key, cluster, &[key.claim(&self.signature)?]).ok().map(Vouchers::from)
-    }
-
     fn payload(&self, offer: &Digest, holder: NodeId) -> Vec<u8> {
         joined!(offer, holder, self.x25519, self.xwing)
     }
@@ -266,6 +260,15 @@ impl Agreed {
 #[derive(Default)]
 pub struct ReplyKeys(Mutex<BTreeMap<Digest, (u64, Arc<Agreed>)>>);
 
+/// The holder that seals a reply.
+#[derive(Clone, Copy)]
+pub(super) struct Replier<'a> {
+    pub(super) identity: &'a Identity,
+    pub(super) strictness: Strictness,
+    /// The reading of its monotonic clock.
+    pub(super) boot_ms: u64,
+}
+
 impl ReplyKeys {
     /// The reply key for an offer, which is newly agreed if none is cached. Returns `None` if the offer has an invalid
     /// key.
@@ -274,16 +277,23 @@ impl ReplyKeys {
         offer: &Offer,
         cluster: &ClusterId,
         node: NodeId,
-        identity: &Identity,
-        boot_ms: u64,
+        replier: Replier<'_>,
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Option<Arc<Agreed>> {
+        let Replier { identity, strictness, boot_ms } = replier;
         let digest = offer.digest();
-        if let Some((_, agreed)) = lock(&self.0).get(&digest).filter(|(expires_ms, _)| boot_ms < *expires_ms) {
+        // A key from before a switch has no voucher.
+        let is_usable = |(expires_ms, agreed): &&(u64, Arc<Agreed>)| {
+            boot_ms < *expires_ms && agreed.vouchers.is_empty() != strictness.is_strict()
+        };
+        if let Some((_, agreed)) = lock(&self.0).get(&digest).filter(is_usable) {
             return Some(Arc::clone(agreed));
         }
         let (agreement, key) = Agreement::make(offer, cluster, node, identity, rng)?;
-        let vouchers = agreement.vouchers(identity, cluster)?;
+        let vouchers = match strictness {
+            Strictness::Off => Vouchers::default(),
+            Strictness::Strict => Vouchers::of_own(identity, cluster, &agreement.signature).ok()?,
+        };
         let agreed = Agreed::new(Arc::new(agreement), key, vouchers);
         let expires_ms = boot_ms.saturating_add(REPLY_KEY_MS);
         insert_evicting(&mut lock(&self.0), REPLY_KEYS, digest, (expires_ms, Arc::clone(&agreed)));
@@ -331,8 +341,19 @@ mod tests {
         let rng = &mut ChaCha20Rng::seed_from_u64(1);
         let offer = offer(rng);
         let keys = ReplyKeys::default();
-        let [first, last, next] = [0, REPLY_KEY_MS - 1, REPLY_KEY_MS]
-            .map(|boot_ms| *keys.get_or_agree(&offer, &CLUSTER, node(1), &identity(1), boot_ms, rng).unwrap().key.0);
+        let [first, last, next] = [0, REPLY_KEY_MS - 1, REPLY_KEY_MS].map(|boot_ms| {
+            *keys
+                .get_or_agree(
+                    &offer,
+                    &CLUSTER,
+                    node(1),
+                    Replier { identity: &identity(1), strictness: Strictness::Off, boot_ms },
+                    rng,
+                )
+                .unwrap()
+                .key
+                .0
+        });
         assert_eq!(first, last);
         assert_ne!(last, next);
     }

@@ -1,6 +1,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
+use crate::base::id::ClusterId;
 use crate::base::id::{Name, RequestId};
 use crate::base::identity::Identity;
 use crate::base::identity::committing::{CommittingKey, forging_identity, reproducible_identity};
@@ -42,14 +43,14 @@ fn an_entry_has_vouchers_for_exactly_its_signatures() {
     let [request, other] = [1, 2].map(|number| removal(&signer, number));
     let signatures = Vec::from_iter(signatures_of_request(&request));
     let exact = vouch(&signer, &[&request]);
-    check_entry_vouchers(&CLUSTER, &signatures, &exact).unwrap();
+    check_entry_vouchers(&CLUSTER.into(), &signatures, &exact).unwrap();
 
     let mut padded = exact.clone();
     padded.merge(&vouch(&signer, &[&other]));
     for wrong in [Vouchers::default(), vouch(&signer, &[&other]), vouch(&signer, &[&request, &other]), padded] {
-        assert!(is_unvouched(&check_entry_vouchers(&CLUSTER, &signatures, &wrong).unwrap_err()));
+        assert!(is_unvouched(&check_entry_vouchers(&CLUSTER.into(), &signatures, &wrong).unwrap_err()));
     }
-    check_entry_vouchers(&CLUSTER, &[], &exact).unwrap_err();
+    check_entry_vouchers(&CLUSTER.into(), &[], &exact).unwrap_err();
 }
 
 #[test]

@@ -204,7 +204,11 @@ async fn use_the_key(world: &Keyed, attacker: Attacker, attack: Attack) -> Resul
     let me = attacker.me;
     let genuine = world.client.request(Action::Sign, Some(world.key.core.key), &[MESSAGE]);
     let forged = forged(&attacker, &genuine)?;
-    let deceit = Swaps { genuine: encode(&genuine), forged: encode(&forged), done: AtomicUsize::new(0) };
+    let deceit = Swaps {
+        genuine: encode(&genuine).split_off(1),
+        forged: encode(&forged).split_off(1),
+        done: AtomicUsize::new(0),
+    };
     let backed = Arc::new(Backed { attacker, deceit });
     cluster.network.deceive(me, Arc::<Backed<Swaps>>::clone(&backed));
     let _vouchers = world.client.present(me, &genuine)?;

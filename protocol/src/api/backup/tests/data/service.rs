@@ -69,7 +69,7 @@ impl Cluster {
     fn confirm_as(&mut self, named: u16, by: u16, set: WrittenDealings) -> Result<(), Refusal> {
         let seat = Seat { number: node(1), name: name("any"), fingerprint: custodian(named).fingerprint() };
         let receipts = CustodianKey::new(&identity(by)).receipts(self.id(), &seat, &[(set.version, set.digest)]);
-        self.ask(ServiceCommand::Confirm(receipts.batches[0].clone())).map(drop)
+        self.ask(ServiceCommand::Confirm(receipts.unwrap().value.batches[0].clone())).map(drop)
     }
 }
 

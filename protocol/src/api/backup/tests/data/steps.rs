@@ -83,7 +83,13 @@ impl Cluster {
         let origin = Origin::of(tables).unwrap();
         let manifest = IncrementManifest { since: None, origin, membership: 0, increment: increment.digest() };
         let signatures = [1, 2].map(|voter| (node(voter), manifest.sign(&identity(voter)))).into();
-        StateFile { lineage: Lineage::of(tables, &self.world.genesis).unwrap(), manifest, signatures, increment }
+        StateFile {
+            lineage: Lineage::of(tables, &self.world.genesis).unwrap(),
+            manifest,
+            signatures,
+            increment,
+            vouchers: Default::default(),
+        }
     }
 
     fn steps(&self) -> Vec<RestoreStep> {
@@ -328,7 +334,7 @@ fn certificates_that_were_revoked_later_stay_revoked_if_a_majority_signed_that()
     old.label("pki/revoked/02", "other");
 
     let later = backup.until(&old).unwrap();
-    later.verify_evidence(&backup.origin).unwrap();
+    later.verify_evidence(&backup.origin, &Default::default()).unwrap();
     assert_eq!(later.steps(backup.origin.index), []);
     let catalog = backup.saved(Some(later)).snapshot.catalog;
     assert_eq!(Vec::from_iter(catalog.values().flat_map(|entry| entry.labels.keys())), ["early", "late", "other"]);
@@ -340,10 +346,13 @@ fn certificates_that_were_revoked_later_stay_revoked_if_a_majority_signed_that()
         forge(&mut file);
         let mut later = LaterChanges::default();
         later.add_file(&backup.state, file);
-        assert_eq!(code(later.verify_evidence(&backup.origin)), ErrorCode::VerificationFailed);
+        assert_eq!(code(later.verify_evidence(&backup.origin, &Default::default())), ErrorCode::VerificationFailed);
     }
     let after = Origin::of(&old.world.tables).unwrap();
-    assert!(backup.until(&old).unwrap().verify_evidence(&after).is_err(), "it is not of a later state");
+    assert!(
+        backup.until(&old).unwrap().verify_evidence(&after, &Default::default()).is_err(),
+        "it is not of a later state"
+    );
 }
 
 #[test]

@@ -1,0 +1,55 @@
+#!/usr/bin/env bash
+# What strictness costs: processor time of the nodes and the client for each call, in a strict cluster and in one that is not.
+# Both have three nodes on loopback and 2-of-3 keys, and take turns.
+#
+#   scripts/bench/strict.sh [SECONDS [ROUNDS]]   by default 5 seconds for each measurement, and the median of 3 rounds
+set -euo pipefail
+# shellcheck source=scripts/cluster.sh
+. "$(dirname "${BASH_SOURCE[0]}")/../cluster.sh"
+seconds=${1:-5}
+rounds=${2:-3}
+command -v jq >/dev/null || fail "this script reads JSON with jq: install it"
+results=$(mktemp -d)
+trap 'rm -rf "$results"' EXIT
+
+# measure KIND OPERATION KEY CALLERS : over all but the first and last second of the load.
+measure() {
+  local client before used
+  "$BIN/symbolon" bench "$2" --key "$3" --clients "$4" --seconds $((seconds + 2)) -o json >"$WORK/report" 2>"$WORK/notes" &
+  client=$!
+  wait_for 'the load' 60 grep -q running "$WORK/notes"
+  sleep 1
+  before=$(ticks $client "${pids[@]}")
+  sleep "$seconds"
+  used=$(($(ticks $client "${pids[@]}") - before))
+  wait $client
+  jq --argjson used "$used" --argjson seconds "$seconds" \
+    '$used * 10000 / ((.signatures_per_second // .per_second) * $seconds) | round' "$WORK/report" >>"$results/$2-$4.$1"
+}
+
+# round KIND [ARGUMENTS OF symbolond dev...]
+round() (
+  make_work_directory
+  start_nodes 3 --base-port "$(free_base_port 3)" "${@:2}"
+  mapfile -t pids < <(node_pids)
+  quietly key create release --threshold 2
+  quietly key create data --purpose encrypt --post-quantum --threshold 2
+  for callers in 1 64; do
+    measure "$1" sign release $callers
+    measure "$1" encrypt data $callers
+    measure "$1" decrypt data $callers
+  done
+)
+
+for ((number = 0; number < rounds; number++)); do
+  round ordinary
+  round strict --strict
+done
+printf '%-12s%8s%14s%12s%8s\n' operation callers 'ordinary, us' 'strict, us' ratio
+for callers in 1 64; do
+  for operation in sign encrypt decrypt; do
+    ordinary=$(median "$results/$operation-$callers.ordinary" 1)
+    strict=$(median "$results/$operation-$callers.strict" 1)
+    printf '%-12s%8s%14s%12s%8s\n' $operation $callers "$ordinary" "$strict" "$(ratio "$strict" "$ordinary")"
+  done
+done
