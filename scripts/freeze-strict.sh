@@ -38,8 +38,8 @@ switched() (
   symbolon encrypt data message --out sealed
 
   # A node that never starts, with its identity and ticket.
-  symbolond init --strict --dir node4 --name node4 --learner --peer 127.0.0.1:1 --client 127.0.0.1:2 >enrolment
-  symbolon member add enrolment --id 4 --ticket ticket
+  symbolond init --strict --dir node4 --name node4 --peer 127.0.0.1:1 --client 127.0.0.1:2 >enrolment
+  symbolon member add enrolment --id 4 --learner --ticket ticket
   symbolond join --dir node4 --ticket ticket --strict-pin "$(<pin)" --cluster "$(symbolon status -o json | jq -r .cluster_id)" "$SYMBOLON_GENESIS"
   symbolon member remove node4
 

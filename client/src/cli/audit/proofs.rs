@@ -180,7 +180,10 @@ async fn check_vouched(context: &Context, verifier: &Verifier) -> Done {
     }
     let error = Error::new(ErrorCode::VerificationFailed, "a file has no valid vouchers from a majority of the voters");
     Err(error
-        .with_hint("only files that a strict cluster has written have them; check --genesis and --strict-pin")
+        .with_hint(
+            "only files that a strict cluster has written have them; check --genesis and --strict-pin. After a \
+                 switch, this machine must have reached the cluster once",
+        )
         .into())
 }
 

@@ -145,13 +145,25 @@ pub(crate) struct Failover<'a> {
     longest_attempt: Duration,
     /// The holders' progress, as last reported.
     progress: Option<Detail>,
+    switch: Switch,
+}
+
+/// A switch to strictness ends each node's connections once, so it can fail a whole round.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Switch {
+    /// It has happened, this client would not outlast it, or the call has had its further round.
+    Irrelevant,
+    Possible,
+    /// An open connection has broken.
+    Suspected,
 }
 
 impl<'a> Failover<'a> {
     fn new(client: &'a Client) -> Self {
         let order = client.link_order();
         let attempts = Attempts::new(Instant::now(), client.deadline(), order.len(), client.members());
-        Self { client, attempts, order, other_voters: None, longest_attempt: Duration::MAX, progress: None }
+        let switch = if client.awaits_switch() { Switch::Possible } else { Switch::Irrelevant };
+        Self { client, attempts, order, other_voters: None, longest_attempt: Duration::MAX, progress: None, switch }
     }
 
     /// Starts again, with the endpoints that the client knows now.
@@ -211,6 +223,7 @@ impl<'a> Failover<'a> {
             }
             let asked = Instant::now();
             let before = link.responder();
+            let was_open = link.is_greeted();
             match self.try_node(&link, rpc, budget, &check).await {
                 Ok(value) => {
                     index.into_iter().for_each(|index| client.prefer(index));
@@ -218,6 +231,12 @@ impl<'a> Failover<'a> {
                     return Some(Ok(value));
                 }
                 Err(refusal) => {
+                    if self.switch == Switch::Possible
+                        && refusal.code == ErrorCode::Unreachable
+                        && (was_open || link.member_since(before, client.trust()).is_some())
+                    {
+                        self.switch = Switch::Suspected;
+                    }
                     let source = source_of(client, (&link, before), Some(&refusal), budget);
                     if let Some(refusal) = self.note(&link, source, refusal, asked) {
                         self.report_overruled(Some(refusal.code));
@@ -292,6 +311,11 @@ impl<'a> Failover<'a> {
             Round::Unconfirmed(refusal) => {
                 let labels = self.attempts.decisions().map(|(label, _)| label.as_str());
                 Some(if self.client.falls_back_to(labels) { refusal } else { self.attempts.give_up() })
+            }
+            Round::Over(_) if self.switch == Switch::Suspected => {
+                self.switch = Switch::Irrelevant;
+                self.restart();
+                None
             }
             Round::Over(refusal) => {
                 self.pass_over_lone_refuser();

@@ -1,6 +1,7 @@
 //! An attacker who has the scalar of every identity. Each attack must work on a cluster that is not strict.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::ErrorCode;
@@ -16,7 +17,7 @@ use symbolon_rpc::v1::SignReply;
 use symbolon_tests::hostile::{Hostile, certify, sign_raw};
 use symbolon_tests::liar::{Liar, Lies};
 use symbolon_tests::{Cluster, Raw, body, signature_of};
-use tokio::io::copy_bidirectional;
+use tokio::io::{AsyncBufReadExt as _, BufReader, copy, split};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 use tokio_rustls::rustls::pki_types::ServerName;
@@ -69,16 +70,24 @@ fn forges_a_request(cluster: &Cluster) -> bool {
 }
 
 /// Ends TLS in a node's name, and passes on every byte, also the node's voucher for its own connection.
-async fn relay(listener: TcpListener, identity: Identity, node: String) {
+async fn relay(listener: TcpListener, identity: Identity, node: String, has_read_client: Arc<AtomicBool>) {
     let mut server = tls::client_server_config(&identity).unwrap();
     Arc::make_mut(&mut server).alpn_protocols.push(ALPN_STRICT.to_vec());
     while let Ok((near, _)) = listener.accept().await {
-        let mut near = TlsAcceptor::from(Arc::clone(&server)).accept(near).await.unwrap();
+        let near = TlsAcceptor::from(Arc::clone(&server)).accept(near).await.unwrap();
         let mut client = tls::client_config(tls::only([identity.public()])).unwrap();
         Arc::make_mut(&mut client).alpn_protocols = vec![near.get_ref().1.alpn_protocol().unwrap().to_vec()];
         let name = ServerName::try_from(tls::SERVER_NAME).unwrap();
-        let mut far = TlsConnector::from(client).connect(name, TcpStream::connect(&node).await.unwrap()).await.unwrap();
-        tokio::spawn(async move { copy_bidirectional(&mut near, &mut far).await });
+        let far = TlsConnector::from(client).connect(name, TcpStream::connect(&node).await.unwrap()).await.unwrap();
+        let (from_client, mut to_client) = split(near);
+        let (mut from_node, mut to_node) = split(far);
+        tokio::spawn(async move { copy(&mut from_node, &mut to_client).await });
+        let has_read_client = Arc::clone(&has_read_client);
+        tokio::spawn(async move {
+            let mut from_client = BufReader::new(from_client);
+            has_read_client.fetch_or(!from_client.fill_buf().await?.is_empty(), Ordering::SeqCst);
+            copy(&mut from_client, &mut to_node).await
+        });
     }
 }
 
@@ -86,9 +95,15 @@ fn relays_a_client(cluster: &Cluster) -> bool {
     let runtime = Runtime::new().unwrap();
     let address = cluster.free_address();
     let listener = runtime.block_on(TcpListener::bind(&address)).unwrap();
-    runtime.spawn(relay(listener, forging_identity(&cluster.identity(1)), cluster.endpoint(1)));
+    let has_read_client = Arc::default();
+    let forger = forging_identity(&cluster.identity(1));
+    runtime.spawn(relay(listener, forger, cluster.endpoint(1), Arc::clone(&has_read_client)));
     let status = cluster.cli().endpoints(&[address]).call(&["status", "--timeout", "3"]);
-    status.code == 0 || status.says("does not vouch for this connection").code == 0
+    // A client that has followed a link goes on to the members' own addresses.
+    if status.code != 0 {
+        status.says("does not vouch for this connection");
+    }
+    has_read_client.load(Ordering::SeqCst)
 }
 
 /// A node certifies a key of its own in the names of all nodes, and signs with it.

@@ -74,8 +74,11 @@ fn a_folder_is_restored_with_its_history_and_nothing_in_it_can_be_forged() {
          symbolon audit prove 1 --out proof; symbolon audit verify --strict history proof"
     ));
     let states = files(&sh, "state");
-    let vouchers = |path| StateFile::from_file(&fs::read(path).unwrap()).unwrap().vouchers.len();
-    assert_eq!((vouchers(states.first().unwrap()), vouchers(states.last().unwrap())), (5, 2));
+    let has_link_vouchers = |path| {
+        let file = StateFile::from_file(&fs::read(path).unwrap()).unwrap();
+        file.vouchers.len() > file.signatures.len()
+    };
+    assert!(has_link_vouchers(states.first().unwrap()) && !has_link_vouchers(states.last().unwrap()));
 
     let forgers = [1, 2, 3].map(|node| forging_identity(&old.identity(node)));
     let forge_state = |file: &mut StateFile| {

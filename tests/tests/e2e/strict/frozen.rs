@@ -14,11 +14,19 @@ fn the_frozen_backups_of_a_switched_cluster_are_restored() {
         sh.ok(&format!("symbolon backup verify {backup} --backup-pin $(<pin) --key alice.key --out again.{backup}"));
         sh.fails(6, "no pin was given", &format!("symbolon backup verify {backup}"));
     }
-    sh.ok("symbolon restore begin --from keys.backup --out invitation -o json >begun
-           for name in alice bob; do
-             symbolon restore deal keys.backup --key $name.key --backup-pin $(<pin) --invitation invitation \\
-               --fingerprint $(jq -r .fingerprint begun) --out $name.handover
-           done
-           symbolon restore apply *.handover --backup-pin $(<pin); symbolon restore confirm --all
-           symbolon decrypt sealed | cmp - message");
+    let old = symbolon_client::load_genesis(&sh.path("genesis")).unwrap().cluster_id();
+    sh.ok(&format!(
+        "test $(symbolon identity show --file admin) = $(head -n 1 admin.pub)
+         symbolond join --dir node4 --ticket ticket --strict-pin $(<pin) --cluster {old} genesis"
+    ));
+    let new = cluster.genesis().cluster_id();
+    sh.ok(&format!(
+        "symbolon restore begin --from keys.backup --out invitation
+         for name in alice bob; do
+           symbolon restore deal keys.backup --key $name.key --backup-pin $(<pin) --invitation invitation \
+             --fingerprint {new} --out $name.handover
+         done
+         symbolon restore apply *.handover --backup-pin $(<pin); symbolon restore confirm --all
+         symbolon decrypt sealed | cmp - message"
+    ));
 }

@@ -67,9 +67,9 @@ fn swaps_an_offer(cluster: &Cluster) -> bool {
     let session = Session::new(Operation::Derive { path: "a".to_owned() }, vec![Item::Empty], &mut OsRng).unwrap();
     let request = request_for(cluster, &key, &session, &client);
 
-    // The client's vouchers stay beside the envelope, whoever signs its offer.
-    let mut vouchers = Vouchers::of_own(&client, &key.cluster, &request.signatures[0].signature).unwrap_or_default();
-    let mut reads_replies = |signer: &Identity| {
+    let of_request = Vouchers::of_own(&client, &key.cluster, &request.signatures[0].signature).unwrap_or_default();
+    let reads_replies = |signer: &Identity| {
+        let mut vouchers = of_request.clone();
         let recipient = Recipient::for_session(&session, signer, &key.cluster, &mut OsRng);
         if let Some((own, signature)) = CommittingKey::of(signer).zip(recipient.own_signature()) {
             vouchers.add(&Voucher::new(own, &key.cluster, &[signature]).unwrap());

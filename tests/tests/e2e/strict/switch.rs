@@ -54,21 +54,20 @@ fn the_switch_locks_nobody_out_unasked_and_then_withstands_the_attacks() {
     sh.fails(2, "your identity has no ML-DSA key", "symbolon cluster strict declare");
     prepare(&cluster, &sh);
 
-    let approved = |options: &str| {
-        let switch = format!("symbolon cluster strict switch {options} -o json");
-        let proposal = sh.run(&switch).exits(5).error()["details"]["proposal"].clone();
-        sh.run(&format!("symbolon --identity ann approval approve {proposal}"))
+    let refuses = |options: &str, cause: &str| {
+        assert_ne!(sh.run(&format!("symbolon cluster strict switch {options}")).says(cause).code, 0);
     };
     // An approver cannot be locked out, even on request.
-    assert_ne!(approved("keys --lock-out app,ann").says("client `ann` is not known").code, 0);
+    refuses("keys --lock-out app,ann", "client `ann` is not known");
     sh.ok(&renew("ann", "ann"));
-    assert_ne!(approved("keys").says("client `app` is not known").code, 0);
-    assert_ne!(approved("$(head -2 keys) --lock-out app").says("lacks the key of node `node3`").code, 0);
+    refuses("keys", "client `app` is not known");
+    refuses("$(head -2 keys) --lock-out app", "lacks the key of node `node3`");
     sh.ok("symbolon identity new --file slow; symbolon client add slow --public-key slow.pub --role signer --key '*'");
     sh.ok(&renew("slow", "slow").replace(".new.pub\n", ".new.pub --overlap 1h\n"));
-    assert_ne!(approved("keys --lock-out app").says("client `slow` may still use its former identity").code, 0);
+    refuses("keys --lock-out app", "client `slow` may still use its former identity");
+    let waiting = sh.run("symbolon cluster strict switch keys --lock-out app,slow -o json").exits(5).error();
     assert_eq!(status(&sh)["strict"], false);
-    approved("keys --lock-out app,slow").exits(0);
+    sh.ok(&format!("symbolon --identity ann approval approve {}", waiting["details"]["proposal"]));
     sh.ok("symbolon cluster strict switch keys; symbolon cluster strict status --check; symbolon status")
         .prints(", strict,");
 
@@ -122,8 +121,10 @@ fn a_node_that_was_down_follows_and_newcomers_need_the_pin() {
         "symbolon profile add pinned --strict-pin {pin}; grep -rq {pin} ${{XDG_CONFIG_HOME:-$HOME/.config}}"
     ));
     assert_ne!(sh.run(&format!("symbolon --strict-pin {wrong} key list")).says("the pin does not match").code, 0);
-    let connect =
-        format!("unset SYMBOLON_IDENTITY; symbolon connect {} --cluster {id} --dir service", cluster.endpoint(1));
+    let connect = format!(
+        "unset SYMBOLON_IDENTITY; symbolon connect {} --cluster {id} --dir service --name service",
+        cluster.endpoint(1)
+    );
     sh.fails(2, "give its pin with --strict-pin", &connect);
     sh.ok(&format!(
         "{connect} --strict-pin {pin}; {connect}; grep -q {pin} service/connection.env; grep -q opening service/identity.pub"
