@@ -487,6 +487,6 @@ mod tests {
 
     #[test]
     fn every_command_has_an_example_that_parses() {
-        assert_eq!(check_examples(&Cli::command()), 14);
+        assert_eq!(check_examples(&Cli::command()), 15);
     }
 }

@@ -61,7 +61,7 @@ pub(crate) fn run(directory: &Path, args: &Args) -> Result<(), Error> {
     tracing::info!("verified {}", show_path(&saved.genesis));
     tracing::info!("{} {}", if saved.is_new { "wrote" } else { "kept" }, show_path(&saved.identity));
     tracing::info!("wrote {}", show_path(&directory.join(ENVIRONMENT_FILE)));
-    print(&Registration::new(args.name.clone(), saved.public_key, args.roles.clone()))
+    print(&Registration::of_saved(args.name.clone(), &saved, args.roles.clone()))
 }
 
 fn fetch(host: &str, cluster: ClusterId) -> Result<Bootstrap, Error> {

@@ -51,8 +51,8 @@ impl Trust {
             return Ok(());
         }
         let message = "the pin does not match the genesis file, or the changes of members that this machine has saved";
-        let hint = "compare it with an administrator's `symbolon cluster strict status`; if it is right, delete this \
-                    cluster's folder in ~/.local/state/symbolon";
+        let hint = "compare it with an administrator's `symbolon cluster strict status`, since a restored cluster has none; \
+                    if it is right, delete this cluster's folder in ~/.local/state/symbolon";
         Err(Error::new(ErrorCode::WrongCluster, message).with_hint(hint))
     }
 

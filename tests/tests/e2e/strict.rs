@@ -128,6 +128,11 @@ fn what_a_strict_cluster_cannot_protect_is_refused_with_the_cause() {
     assert_ne!(sh.run(&with_operator("head -n 1 otto.pub")).says("give the whole .pub file").code, 0);
     sh.ok(&with_operator("cat otto.pub"));
     sh.ok("symbolon --identity otto status").prints(", strict,");
+    let id = cluster.genesis().cluster_id();
+    let connect =
+        format!("symbolon connect {} --cluster {id} --dir olga --name olga --role operator", cluster.endpoint(1));
+    let register = sh.ok(&format!("{connect} -o json")).json()["commands"][0].as_str().unwrap().to_owned();
+    sh.ok(&format!("{register}; symbolon --identity olga/identity status"));
     let strict = Newcomer::init(&cluster, "node5").line.clone();
     let forgetful = format!("symbolond genesis --name n --admin a=plain.pub --enrolment {strict} --out genesis");
     assert_ne!(sh.run(&forgetful).says("add --strict").code, 0);

@@ -90,7 +90,7 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     let Some(name) = args.name.or_else(|| founder.map(|(name, _)| name.clone())).or_else(user) else {
         return usage("your user name cannot name the client", "the files are saved: run it again with --name");
     };
-    let registration = Registration::new(name.clone(), saved.public_key, roles);
+    let registration = Registration::of_saved(name.clone(), &saved, roles);
     if out.is_json() {
         return out.json(&json::Connected {
             cluster_id: args.cluster.to_string(),

@@ -83,10 +83,11 @@ fn step(blocker: &Blocker, membership: &Membership) -> String {
         ),
         Blocker::Custodian(name) => format!(
             "have the custodian run `symbolon custodian new {name} --strict --existing --key FILE --out NEW`, then run \
-             `symbolon custodian set` and wait for its delay"
+             `symbolon custodian set` and wait for its delay; `symbolon custodian list` shows a change that is waiting"
         ),
         Blocker::Overlap(client) => format!(
-            "wait for the end of the overlap; or, once nothing uses that identity, switch with --lock-out {client}"
+            "wait for the end of the overlap; or, once nothing uses that identity, switch with --lock-out {client}, which \
+             ends only that one"
         ),
         Blocker::Sessions(_) => "switch with --end-sessions, and have their users log in again".to_owned(),
         Blocker::Restore => "run `symbolon restore confirm`".to_owned(),
@@ -149,7 +150,10 @@ async fn declare(context: &Context, files: &[String]) -> Done {
     let mut openings = Vec::new();
     for (position, file) in (1..).zip(files) {
         let Some(opening) = GivenKey::read(file)?.opening else {
-            return usage(format!("public key {position} shows no ML-DSA key: nothing was declared"), HINT);
+            return usage(
+                format!("public key {position} is cut short, or has no ML-DSA key: nothing was declared"),
+                HINT,
+            );
         };
         openings.push(opening);
     }
@@ -174,14 +178,16 @@ async fn declare(context: &Context, files: &[String]) -> Done {
 fn read_keys(arguments: &[String]) -> Done<Vec<NodeKey>> {
     const HINT: &str = "run `sudo symbolond strict-key --config FILE` on each node's machine";
     let mut keys = Vec::new();
-    for argument in arguments {
+    for (position, argument) in (1..).zip(arguments) {
         let text = if argument.trim_start().starts_with("symbolon-") && argument.contains(':') {
             argument.clone()
         } else {
             files::read_lines(Path::new(argument), ErrorCode::InvalidArgument).map_err(|stop| stop.with_hint(HINT))?
         };
         for line in text.lines().filter(|line| !line.trim().is_empty()) {
-            let invalid = |error| Error::new(ErrorCode::InvalidArgument, format!("{error}")).with_hint(HINT);
+            let invalid = |error| {
+                Error::new(ErrorCode::InvalidArgument, format!("key argument {position}: {error}")).with_hint(HINT)
+            };
             keys.push(line.parse().map_err(invalid)?);
         }
     }

@@ -66,20 +66,26 @@ impl Client {
     /// Catches up to the highest membership version that this machine has seen, if the saved chain was lost.
     pub(crate) async fn catch_up(&self) -> Result<(), Refusal> {
         let mut cause = String::new();
+        let mut is_contradicted = false;
         for link in self.links().iter() {
             if self.trust().behind().is_none() {
                 return Ok(());
             }
             if let Err(refusal) = Box::pin(self.follow_at(link, PROBE_TIMEOUT)).await {
+                is_contradicted |= refusal.code == ErrorCode::BadCertificate;
                 cause = format!("; {}: {}", link.name(self.trust()), refusal.message);
             }
         }
         let Some(seen) = self.trust().behind() else { return Ok(()) };
-        let known = if self.trust().has_pin() && !self.trust().is_strict() {
-            "the given pin names"
-        } else {
-            "this machine has seen"
-        };
+        let has_open_pin = self.trust().has_pin() && !self.trust().is_strict();
+        if has_open_pin && is_contradicted {
+            let message = format!(
+                "no node shows the switch that the given pin names: compare it with an administrator's `symbolon cluster \
+                 strict status`{cause}"
+            );
+            return Err(Refusal::new(ErrorCode::WrongCluster, message));
+        }
+        let known = if has_open_pin { "the given pin names" } else { "this machine has seen" };
         let message = format!("{known} membership version {seen}, but no node supplies the changes up to it{cause}");
         Err(Refusal::new(ErrorCode::VersionUnknown, message).with("membership", Detail::Number(seen)))
     }

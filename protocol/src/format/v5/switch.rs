@@ -54,7 +54,7 @@ impl FromStr for NodeKey {
     fn from_str(line: &str) -> Result<Self, WireError> {
         let bytes = line.trim().strip_prefix(LINE_PREFIX).and_then(|digits| hex::decode(digits).ok());
         let key = bytes.and_then(|bytes| decode(&bytes).ok());
-        key.ok_or(WireError::Invalid("a node's key, as `symbolond strict-key` prints it"))
+        key.ok_or(WireError::Invalid("a line with a node's key"))
     }
 }
 
@@ -126,6 +126,6 @@ impl FromStr for Pin {
         let text = String::from_iter(text.split_whitespace()).to_ascii_lowercase();
         let parts = text.split_once('-').and_then(|(version, digest)| version.parse().ok().zip(digest.parse().ok()));
         let pin = parts.filter(|(version, _)| *version > 0).map(|(version, digest)| Self { version, digest });
-        pin.ok_or(WireError::Invalid("a pin, as `symbolon cluster strict status` prints it"))
+        pin.ok_or(WireError::Invalid("the pin, which is a number, a hyphen and 64 hexadecimal digits,"))
     }
 }

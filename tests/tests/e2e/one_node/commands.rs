@@ -58,7 +58,7 @@ fn unconfirmed_names() -> BTreeSet<String> {
 
 /// One request of each name, from the logs that have every ordered command.
 fn changes() -> BTreeMap<&'static str, RequestBody<Command>> {
-    let applied = ["log-0.4.0", "log-v5"]
+    let applied = ["log-0.4.0", "log-v5", "strict-v1"]
         .into_iter()
         .flat_map(replay_all)
         .filter(|record| !matches!(record.outcome, Outcome::Refused(_)));

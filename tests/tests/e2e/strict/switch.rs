@@ -115,7 +115,7 @@ fn a_node_that_was_down_follows_and_newcomers_need_the_pin() {
 
     let fresh =
         |pin: &str| format!("XDG_STATE_HOME=$(mktemp -d -p .) symbolon --strict-pin {pin} key list --timeout 3");
-    assert_ne!(sh.run(&fresh(&wrong)).says("do not have the given pin").code, 0);
+    assert_ne!(sh.run(&fresh(&wrong)).says("no node shows the switch that the given pin names").code, 0);
     sh.ok(&fresh(&pin)).prints("release");
     sh.ok(&format!(
         "symbolon profile add pinned --strict-pin {pin}; grep -rq {pin} ${{XDG_CONFIG_HOME:-$HOME/.config}}"

@@ -73,7 +73,7 @@ fn confirm_membership_signers(open: &[RestoreStep]) -> String {
     format!("{CONFIRM}{}{}", option("--operator", Role::Operator), option("--client", Role::Admin))
 }
 
-fn advice(step: &RestoreStep, steps: &RestoreSteps, stage: Stage) -> Advice {
+fn advice(step: &RestoreStep, steps: &RestoreSteps, stage: Stage, client: &Client) -> Advice {
     let is_strict = steps.is_strict;
     let of =
         |kind, command: String, note: &str| Advice { kind, command: format!("symbolon {command}"), note: note.into() };
@@ -89,6 +89,11 @@ fn advice(step: &RestoreStep, steps: &RestoreSteps, stage: Stage) -> Advice {
             "steward",
             confirm_membership_signers(&steps.open),
             "name only those whose identities are still safe; an administrator also needs `client add` afterwards",
+        ),
+        RestoreStep::Steward { name, key, role } if client.trust().strictness().is_strict() => of(
+            "steward",
+            format!("client add {name} --public-key FILE.pub --role {role}"),
+            &format!("with the file of a new identity, or that of {key} if it is still safe"),
         ),
         RestoreStep::Steward { name, key, role } => of(
             "steward",
@@ -240,7 +245,7 @@ pub(super) async fn documents(client: &Client, steps: &RestoreSteps, stage: Stag
     open.sort_by_cached_key(|step| (rank(step), step.to_string()));
     let mut documents = Vec::new();
     for step in open {
-        let Advice { kind, mut command, mut note } = advice(step, steps, stage);
+        let Advice { kind, mut command, mut note } = advice(step, steps, stage, client);
         if let RestoreStep::Deletion(key) = step
             && let Ok(exact) = deletion(client, key).await
         {
@@ -319,7 +324,7 @@ pub(super) async fn dismiss(context: &Context, args: Dismiss) -> Done {
         match steps.open.iter().find(|step| id(step) == *given) {
             None => return usage(format!("no open step has the id `{given}`"), "`symbolon restore status` lists them"),
             Some(step) if step.is_hold() => {
-                let Advice { command, .. } = advice(step, &steps, Stage::Finished);
+                let Advice { command, .. } = advice(step, &steps, Stage::Finished, &client);
                 return usage(format!("{step}, which cannot be dismissed"), &format!("`{command}` lifts that"));
             }
             Some(_) => {}

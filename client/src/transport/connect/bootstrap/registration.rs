@@ -7,7 +7,12 @@ use std::str::FromStr;
 use symbolon_files::escape::shell;
 use symbolon_protocol::id::Name;
 use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::internal::strict::CommittingKey;
 use symbolon_protocol::request::{DataGrant, DataRole, Grant, Role};
+use symbolon_protocol::wire::encode;
+
+use super::Saved;
+use crate::base::keyfile;
 
 /// The roles of `client add` that do not correspond to a single grant.
 const COMPOSITE_ROLES: [&str; 2] = ["backup", "broker"];
@@ -80,13 +85,30 @@ pub struct Registration {
     name: Name,
     public_key: PublicKey,
     roles: Vec<RequestedRole>,
+    /// The public key with its opening, where a strict cluster needs that.
+    proved_key: Option<String>,
 }
 
 impl Registration {
     /// Creates a registration. If `roles` is empty, the administrator chooses them.
     #[must_use]
     pub const fn new(name: Name, public_key: PublicKey, roles: Vec<RequestedRole>) -> Self {
-        Self { name, public_key, roles }
+        Self { name, public_key, roles, proved_key: None }
+    }
+
+    /// The registration of a saved identity. A strict cluster takes an administrator or operator only with its opening.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_saved(name: Name, saved: &Saved, roles: Vec<RequestedRole>) -> Self {
+        let is_steward = |role: &RequestedRole| [Role::Admin, Role::Operator].iter().any(|one| one.name() == role.name);
+        let identity = keyfile::load(&saved.identity).ok().filter(|_| roles.iter().any(is_steward));
+        let opening = identity.as_ref().and_then(CommittingKey::of).map(|key| hex::encode(encode(key.opening())));
+        let proved_key = opening.map(|opening| format!("{} opening {opening}", saved.public_key));
+        Self { proved_key, ..Self::new(name, saved.public_key, roles) }
+    }
+
+    fn key(&self) -> String {
+        self.proved_key.clone().unwrap_or_else(|| self.public_key.to_string())
     }
 
     /// The roles, in the notation of the cluster's configuration file.
@@ -101,7 +123,7 @@ impl Registration {
         let name = self.name.as_str();
         // These are the only characters of a name that a bare key of TOML cannot have.
         let key = if name.contains(['.', '/']) { format!("\"{name}\"") } else { name.to_owned() };
-        format!("[clients.{key}]\npublic_key = \"{}\"\nroles = {}", self.public_key, toml::Value::from(self.roles()))
+        format!("[clients.{key}]\npublic_key = \"{}\"\nroles = {}", self.key(), toml::Value::from(self.roles()))
     }
 
     /// The `symbolon client add` commands that register the client. There is one for each pattern, because the command
@@ -115,7 +137,7 @@ impl Registration {
         if by_pattern.is_empty() {
             by_pattern.insert(String::new(), vec!["ROLE"]);
         }
-        let add = format!("symbolon client add {} --public-key {}", self.name, self.public_key);
+        let add = format!("symbolon client add {} --public-key {}", self.name, shell(self.key()));
         by_pattern.iter().map(|(option, roles)| format!("{add} --role {}{option}", roles.join(","))).collect()
     }
 }

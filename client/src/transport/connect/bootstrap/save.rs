@@ -166,7 +166,9 @@ impl Bootstrap {
             (Some(pin), Strictness::Off) => {
                 pin.parse().map(Some).map_err(|error| invalid(format!("--strict-pin: {error}")))
             }
-            (Some(_), Strictness::Strict) => Err(invalid("this cluster was created strict, and has no pin".to_owned())),
+            (Some(_), Strictness::Strict) => Err(invalid(format!(
+                "this cluster was created strict, and has no pin: remove {STRICT_PIN} from the environment, the profile or {ENVIRONMENT_FILE}"
+            ))),
             (None, Strictness::Off) if self.claims_strictness => {
                 Err(invalid("this cluster has switched to strictness: give its pin with --strict-pin".to_owned()))
             }

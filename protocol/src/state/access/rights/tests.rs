@@ -4,14 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
 use crate::base::id::{Digest, OperationId, RequestId};
+use crate::base::identity::committing::{CommittingKey, reproducible_identity};
 use crate::base::wire::{WireError, decode};
 use crate::command::event_filter::Filter;
 use crate::command::query::Question;
 use crate::command::request::approval::Replacement;
 use crate::command::request::pki::{PkiCommand, PkiOperation};
 use crate::command::request::properties::{Effect, Properties};
+use crate::command::request::strict::StrictCommand;
 use crate::command::request::{CredentialKind, Grant, KeyPolicy, Path, Planned, Role, TimeCommand, UsageCommand};
 use crate::format::v1::genesis::MemberRole;
+use crate::format::v5::switch::Switch;
 use crate::model::class::KeyClass;
 use crate::state::access::policy::{check, is_about_key};
 use crate::state::cluster::members::tests::{World, add, appoint, remove, replace, store};
@@ -43,6 +46,17 @@ pub(crate) fn commands() -> Vec<Command> {
     let justify = ApprovalCommand::Justify { proposal: Digest::from_bytes([3; 32]), text: "why".to_owned() };
     let accompanying = [justify, ApprovalCommand::ListDetails, ApprovalCommand::PlanReplacement(replacement)];
     commands.extend(accompanying.map(Command::Approval));
+    let opening = CommittingKey::of(&reproducible_identity(&[2; 32])).unwrap().opening().clone();
+    let switch = Switch { nodes: BTreeMap::new(), locked_out: BTreeSet::new(), ends_sessions: false };
+    let digest = Digest::from_bytes([3; 32]);
+    let strict = [
+        StrictCommand::Declare(Box::new(opening)),
+        StrictCommand::Show,
+        StrictCommand::Switch(switch),
+        StrictCommand::AttestDealings { backup: digest, sets: Vec::new() },
+        StrictCommand::AttestHistory { size: 1, root: digest },
+    ];
+    commands.extend(strict.map(Command::Strict));
     commands.extend(tenancy());
     commands.extend(crate::state::keys::import::tests::commands(KEY));
     commands
