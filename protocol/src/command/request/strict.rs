@@ -76,7 +76,8 @@ impl Area for StrictCommand {
         match self {
             Self::Declare(_) => of_cluster("declare identity", Ordered, Access::Anybody).decided_as("status"),
             Self::Show => of_cluster("show strictness", Read, Access::Administrator),
-            Self::Switch(_) => of_cluster("switch to strict", Ordered, Access::Roles(&[])).decided_as("add member"),
+            // Its policies are those of `add member`. Executing it also needs an administrator.
+            Self::Switch(_) => of_cluster("switch to strict", Ordered, OPERATOR).decided_as("add member"),
             Self::ConfirmFile(..) | Self::ConfirmDealings(..) => of_cluster("confirm backup", Ordered, OPERATOR),
             Self::AttestDealings { .. } => of_cluster("attest dealings", Read, OPERATOR).decided_as("read backup"),
             Self::AttestHistory { .. } => of_cluster("attest history", Read, Access::Anybody).decided_as("status"),

@@ -275,11 +275,9 @@ fn the_schema_agrees_with_the_table() {
             "{verb}"
         );
         let waits = format!(r#"@approval("1 of x") forbid (principal, action == Action::"{verb}", resource);"#);
-        assert_eq!(
-            check(&waits).unwrap().is_ok(),
-            has_policies && path != Path::Read,
-            "only reads cannot wait: {verb}"
-        );
+        // A declaration only records what anybody can verify, and is decided as a read.
+        let is_read = path == Path::Read || matches!(action, Command::Strict(StrictCommand::Declare(_)));
+        assert_eq!(check(&waits).unwrap().is_ok(), has_policies && !is_read, "only reads cannot wait: {verb}");
     }
 }
 

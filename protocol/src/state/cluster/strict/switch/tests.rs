@@ -2,7 +2,7 @@ use super::*;
 use crate::base::id::{KeyId, KeyVersion, RequestId};
 use crate::base::identity::voucher::is_unvouched;
 use crate::base::wire::encode;
-use crate::command::request::{RequestBody, SignedRequest};
+use crate::command::request::{Action, Grant, RequestBody, Role, SignedRequest};
 use crate::format::v1::outcome::Outcome;
 use crate::format::v5::switch::NodeKey;
 use crate::state::cluster::members::tests::{World, appoint, remove};
@@ -30,10 +30,14 @@ fn complete_request(world: &World) -> Switch {
 }
 
 fn submit(world: &mut World, switch: Switch) -> Result<Outcome, Refusal> {
+    submit_as(ROOT, world, switch)
+}
+
+fn submit_as(client: u16, world: &mut World, switch: Switch) -> Result<Outcome, Refusal> {
     let command = Command::from(StrictCommand::Switch(switch));
-    let mut body = RequestBody::for_test(world.genesis.cluster_id(), identity(ROOT).public(), 1_000, command);
+    let mut body = RequestBody::for_test(world.genesis.cluster_id(), identity(client).public(), 1_000, command);
     body.request_id = RequestId::from_bytes([200 + u8::try_from(world.index).unwrap(); 16]);
-    world.submit(SignedRequest::sign_command(&body, &identity(ROOT)))
+    world.submit(SignedRequest::sign_command(&body, &identity(client)))
 }
 
 #[test]
@@ -91,4 +95,16 @@ fn a_switch_waits_for_the_last_change_of_the_members() {
     let mut request = complete_request(&world);
     request.nodes.remove(&node(3));
     assert_eq!(submit(&mut world, request).unwrap_err().code, ErrorCode::OperationRunning);
+}
+
+#[test]
+fn an_operator_cannot_make_a_cluster_strict() {
+    let mut world = ready();
+    let grant = Grant { role: Role::Operator, keys: "*".to_owned() };
+    world.change(Action::AddClient { name: name("olga"), key: identity(102).public(), grant });
+    declare(&mut world, 102);
+    let request = complete_request(&world);
+    let refusal = submit_as(102, &mut world, request.clone()).unwrap_err();
+    assert!(refusal.message.contains("only an administrator"), "{refusal}");
+    submit(&mut world, request).unwrap();
 }
