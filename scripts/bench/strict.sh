@@ -8,23 +8,24 @@ set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/../cluster.sh"
 seconds=${1:-5}
 rounds=${2:-3}
-command -v jq >/dev/null || fail "this script reads JSON with jq: install it"
 results=$(mktemp -d)
 trap 'rm -rf "$results"' EXIT
 
 # measure KIND OPERATION KEY CALLERS : over all but the first and last second of the load.
 measure() {
   local client before used
-  "$BIN/symbolon" bench "$2" --key "$3" --clients "$4" --seconds $((seconds + 2)) -o json >"$WORK/report" 2>"$WORK/notes" &
+  : >"$WORK/notes"
+  "$BIN/symbolon" bench "$2" --key "$3" --clients "$4" --seconds $((seconds + 2)) >"$WORK/report" 2>"$WORK/notes" &
   client=$!
-  wait_for 'the load' 60 grep -q running "$WORK/notes"
+  wait_for 'the load' 60 grep -q ' clients for ' "$WORK/notes"
   sleep 1
   before=$(ticks $client "${pids[@]}")
   sleep "$seconds"
   used=$(($(ticks $client "${pids[@]}") - before))
   wait $client
-  jq --argjson used "$used" --argjson seconds "$seconds" \
-    '$used * 10000 / ((.signatures_per_second // .per_second) * $seconds) | round' "$WORK/report" >>"$results/$2-$4.$1"
+  # A tick is 10 ms, and the rate begins its line.
+  awk -v used="$used" -v seconds="$seconds" '/ per second/ { printf "%.0f\n", used * 10000 / ($1 * seconds); exit }' \
+    "$WORK/report" >>"$results/$2-$4.$1"
 }
 
 # round KIND [ARGUMENTS OF symbolond dev...]

@@ -127,6 +127,7 @@ fn what_a_strict_cluster_cannot_protect_is_refused_with_the_cause() {
     sh.ok("symbolon identity new --file otto");
     assert_ne!(sh.run(&with_operator("head -n 1 otto.pub")).says("give the whole .pub file").code, 0);
     sh.ok(&with_operator("cat otto.pub"));
+    sh.ok("symbolon key create data --purpose encrypt; symbolon bench decrypt --key data --clients 1 --seconds 1");
     sh.ok("symbolon --identity otto status").prints(", strict,");
     let id = cluster.genesis().cluster_id();
     let connect =

@@ -13,6 +13,7 @@ use symbolon_client::{Client, Name};
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::evaluate::{Item, Operation, Request, Seed, Session, contribute};
+use symbolon_protocol::id::Digest;
 use symbolon_protocol::id::{NodeId, RequestId};
 use symbolon_protocol::identity::Identity;
 use symbolon_protocol::payload::RAW;
@@ -132,6 +133,8 @@ impl Parties {
             verifying_shares: verifying.collect::<Result<_, Failure>>()?,
             holders: roster.clone(),
             roster,
+            // The limit is that of the curve's arithmetic, also for a post-quantum version.
+            transcript: Digest::from_bytes([0; 32]),
             ..core
         };
         let shares = core.roster.iter().zip(group.signers.values());
