@@ -11,7 +11,8 @@ userId: 10001
 # Leaves that choice to an admission controller, as OpenShift requires.
 platformAssignsUser: false
 # Gives new nodes and services an ML-DSA key, and has setup.sh found a strict cluster (preview). Recommended for a new
-# cluster. It does not switch an existing one: see docs/operating/strict.md.
+# cluster, which then refuses older clients, and logins that are signed on a curve. It does not switch an existing one:
+# see docs/operating/strict.md.
 strict: false
 
 nodes:
