@@ -10,7 +10,7 @@ use ed25519_dalek::pkcs8::PrivateKeyInfo;
 use tempfile::{NamedTempFile, TempPath};
 use zeroize::Zeroizing;
 
-use crate::secret::{SEALED_IDENTITY_HEADER, contains_secret};
+use crate::secret::{SEALED_IDENTITY_MARK, contains_secret};
 use crate::{is_stdio, text};
 
 /// Mode of a file that only its owner may read.
@@ -290,7 +290,7 @@ fn holds_secret(path: &Path) -> bool {
     let _ = File::open(path).and_then(|file| file.take(SNIFF_BYTES).read_to_end(&mut start));
     let text = Zeroizing::new(text::decode(&start).unwrap_or_else(|_| String::from_utf8_lossy(&start).into_owned()));
     contains_secret(&text)
-        || text.starts_with(SEALED_IDENTITY_HEADER)
+        || text.starts_with(SEALED_IDENTITY_MARK)
         || PrivateKeyInfo::try_from(start.as_slice()).is_ok()
 }
 
@@ -345,6 +345,16 @@ mod tests {
 
     fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
         Output::new(path)?.write(bytes)
+    }
+
+    #[test]
+    fn no_kind_of_identity_file_is_replaced() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("file");
+        for kind in ["identity-v1", "identity-v2", "sealed-identity-v1", "sealed-identity-v2"] {
+            fs::write(&path, format!("symbolon-{kind}\n{}\n", "7".repeat(64))).unwrap();
+            assert!(holds_secret(&path), "{kind}");
+        }
     }
 
     #[test]

@@ -14,6 +14,12 @@ pub use self::memory::{protect_memory, run_protected};
 /// What a message shows in place of a secret.
 pub const HIDDEN: &str = "(value hidden: it looks like a secret, but the path of a file is expected)";
 
+/// How the first line of an identity file begins, in every version.
+pub const IDENTITY_MARK: &str = "symbolon-identity-v";
+
+/// The same for a node's identity file that is sealed.
+pub const SEALED_IDENTITY_MARK: &str = "symbolon-sealed-identity-v";
+
 /// First line of an identity file.
 pub const IDENTITY_HEADER: &str = "symbolon-identity-v1";
 

@@ -8,16 +8,18 @@ use std::path::Path;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use symbolon_files::config::address;
-use symbolon_files::secret::{IDENTITY_HEADER, SEALED_IDENTITY_HEADER, is_anchored};
+use symbolon_files::secret::{IDENTITY_MARK, SEALED_IDENTITY_MARK, is_anchored};
 use zeroize::Zeroizing;
 
 /// How the lines of other files start, and what they are.
-const PREFIXES: [(&str, &str); 11] = [
-    (IDENTITY_HEADER, "the header of an identity file"),
-    (SEALED_IDENTITY_HEADER, "the header of an identity file"),
+const PREFIXES: [(&str, &str); 13] = [
+    (IDENTITY_MARK, "the header of an identity file"),
+    (SEALED_IDENTITY_MARK, "the header of an identity file"),
     ("symbolon-genesis-v", "the header of a genesis file"),
     ("symbolon-ticket-v", "the header of a join ticket"),
     ("symbolon-node:", "a node's enrolment line"),
+    ("symbolon-strict-node", "a public key"),
+    ("opening ", "a public key"),
     (symbolon_client::wrapped::PREFIX, "a ciphertext"),
     ("vault:v", "a ciphertext"),
     ("-----", "part of a PEM file"),
@@ -299,6 +301,10 @@ mod tests {
         for (line, kind) in [
             ("symbolon-identity-v1", "identity file"),
             ("symbolon-sealed-identity-v1", "identity file"),
+            ("symbolon-identity-v2", "identity file"),
+            ("symbolon-sealed-identity-v2", "identity file"),
+            ("symbolon-strict-node1:hunter2", "public key"),
+            ("opening hunter2", "public key"),
             ("symbolon-genesis-v1:hunter2", "genesis file"),
             ("symbolon-ticket-v1", "join ticket"),
             ("symbolon:v1:hunter2", "ciphertext"),

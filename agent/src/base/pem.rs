@@ -2,7 +2,7 @@
 
 use pem::{EncodeConfig, LineEnding, Pem};
 use serde_json::Value;
-use symbolon_files::secret::IDENTITY_HEADER;
+use symbolon_files::secret::IDENTITY_MARK;
 use symbolon_files::text::tidy;
 use x509_cert::der::asn1::AnyRef;
 use x509_cert::der::{Decode as _, Tag, Tagged as _};
@@ -33,7 +33,7 @@ const PRIVATE_MARKS: [&str; 8] = [
     // `openssl pkey -text`.
     "Private-Key:",
     "AGE-SECRET-KEY-",
-    IDENTITY_HEADER,
+    IDENTITY_MARK,
 ];
 
 /// What a text in PEM is to hold.
@@ -239,6 +239,7 @@ pub(crate) mod tests {
             format!("PuTTY-User-Key-File-3: ssh-ed25519 {line}"),
             format!("Private-Key: (256 bit) {line}"),
             format!("AGE-SECRET-KEY-1{line}"),
+            format!("symbolon-identity-v2\n{line}"),
             format!(r#"{{"kty": "EC", "d" : "{line}"}}"#),
             sample(Content::Certificates).replacen('\n', &format!("\nComment: {line}\n\n"), 1),
             key,
