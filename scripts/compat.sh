@@ -335,6 +335,29 @@ several_issuers() {
   done
 }
 
+# The released client works until the cluster switches to strictness, and then says why it cannot.
+strict_switch() (
+  BIN=$NEW
+  start_cluster 3
+  cd "$WORK"
+  local plain=$SYMBOLON_IDENTITY node
+  symbolon identity new --strict --file second
+  symbolon client add second --public-key second.pub --role admin
+  symbolon identity new --file app
+  symbolon client add app --public-key app.pub --role signer --key '*'
+  symbolon key create release
+  export SYMBOLON_IDENTITY=$PWD/second
+  symbolon cluster strict declare
+  "$OLD/symbolon" --identity "$plain" sign release app.pub --out before
+  symbolon client remove admin
+  for node in 1 2 3; do symbolond strict-key --config "$CLUSTER/node$node/symbolond.toml"; done >keys
+  symbolon cluster strict switch keys --lock-out app
+  if XDG_STATE_HOME=$PWD/state "$OLD/symbolon" --identity app sign release app.pub --out after 2>refusal; then
+    fail "the released client signs in a strict cluster"
+  fi
+  grep -q 'strict' refusal || fail "$(<refusal)"
+)
+
 rolling_upgrade() (
   local BIN=$OLD round=0 released node version
   start_cluster 3
@@ -442,6 +465,7 @@ for release in "${RELEASES[@]}"; do
   "$OLD/symbolond" --version &>/dev/null || in_release "$release" build_programs "$OLD"
   rolling_upgrade
   released_client "${release%-*}"
+  strict_switch >/dev/null
   [[ $release == 0.1.0-* ]] || backups_into_released "${release%-*}" >/dev/null
   [[ $release != 0.2.0-* ]] || model_finds_losses
 done

@@ -150,7 +150,7 @@ pub use self::base::STATE_VERSION_5;
 #[doc(hidden)]
 pub use self::base::clock::millis;
 #[doc(hidden)]
-pub use self::base::error::{UNCONFIRMED, UNJUSTIFIED, WAITING};
+pub use self::base::error::{UNCONFIRMED, UNJUSTIFIED, UNPINNED, WAITING};
 #[doc(hidden)]
 pub use self::base::request_ids::RequestIds;
 #[doc(hidden)]

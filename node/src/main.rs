@@ -442,7 +442,7 @@ fn administrator_key(argument: &str, strictness: Strictness) -> Result<PublicKey
     let is_inline = public_key::is_inline(argument);
     let bytes = if is_inline { argument.into() } else { input::read(Path::new(argument), input::SMALL_BYTES)? };
     let key = PublicKey::from_bytes(&public_key::parse(&bytes)?)?;
-    let text = String::from_utf8_lossy(&bytes);
+    let text = symbolon_files::text::decode(&bytes).unwrap_or_default();
     if strictness.is_strict() && public_key::split_opening(&text).1.and_then(|text| opening_of(text, &key)).is_none() {
         return Err(
             "a strict cluster needs the whole .pub file of an identity from `symbolon identity new --strict`".into()

@@ -438,15 +438,18 @@ fn is_reachable(status: &Value, node: usize) -> bool {
         .is_some_and(|nodes| nodes.iter().any(|one| one["name"] == *name && one["reachable"] == true))
 }
 
-/// If this variable is set, every cluster is strict.
-const STRICT: &str = "SYMBOLON_TEST_STRICT";
+/// Whether every cluster is strict, as the variable `SYMBOLON_TEST_STRICT` asks.
+#[must_use]
+pub fn strictness() -> Strictness {
+    Strictness::from_flag(std::env::var_os("SYMBOLON_TEST_STRICT").is_some())
+}
 
 /// `symbolond dev init` on ports that nobody uses.
 fn dev_init(slot: &Slot, count: usize, arguments: &[&str], root: &Path) {
     let base = slot.ports(10 * (u16::try_from(count).expect("a small cluster") + 1));
     let mut command = Command::new(binary("symbolond"));
     command.args(["dev", "init", "--nodes", &count.to_string(), "--base-port", &base.to_string(), "--dir"]).arg(root);
-    if std::env::var_os(STRICT).is_some() && !arguments.contains(&"--strict") {
+    if strictness().is_strict() && !arguments.contains(&"--strict") {
         command.arg("--strict");
     }
     command.args(arguments).current_dir(workspace());

@@ -50,7 +50,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use rand_core::{OsRng, RngCore as _};
 
 pub use cli::{Cli, Output, assert_signs, public_key, run, signature_of};
-pub use cluster::Cluster;
+pub use cluster::{Cluster, strictness};
 pub use raw::{Raw, body, sign_body};
 pub use shell::{Background, Shell};
 pub use slot::{Slot, lock};

@@ -1,6 +1,6 @@
 //! A client without the client library: it sends what it is told to.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -235,7 +235,8 @@ fn known_vouchers(request: &SignedRequest) -> Vouchers {
     let keys = VOUCHING.lock().expect("a sound list");
     let vouch =
         |signature| keys.iter().find_map(|key| Voucher::new(key, &body.cluster, &[key.recall(signature)?]).ok());
-    Vec::from_iter(request.signatures.iter().filter_map(|one| vouch(&one.signature))).iter().collect()
+    let signatures = BTreeSet::from_iter(request.signatures.iter().map(|one| &one.signature));
+    Vec::from_iter(signatures.into_iter().filter_map(vouch)).iter().collect()
 }
 
 /// A request as it travels.

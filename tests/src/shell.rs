@@ -48,7 +48,13 @@ impl Shell {
         fs::read_to_string(self.path(name)).unwrap()
     }
 
-    /// A script, not started. It stops at the first command that fails.
+    /// The key in a public key file, without the opening that may follow it.
+    #[must_use]
+    pub fn public_key(&self, file: &str) -> String {
+        self.read(file).lines().next().unwrap().to_owned()
+    }
+
+    /// A script, not started. It stops at the first command that fails. `$STRICT` is `--strict` if every cluster is strict.
     #[must_use]
     pub fn command(&self, script: &str) -> Command {
         let mut command = Command::new("bash");
@@ -56,6 +62,7 @@ impl Shell {
         let script = format!("unset FAKETIME_SHARED; {script}");
         command.args(["-euo", "pipefail", "-c", &script]).current_dir(self.directory.path());
         self.cli.configure(&mut command);
+        command.env("STRICT", if crate::strictness().is_strict() { "--strict" } else { "" });
         command.env("PATH", format!("{}:{}", programs().display(), std::env::var("PATH").unwrap()));
         command
     }

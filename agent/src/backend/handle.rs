@@ -11,7 +11,7 @@ use symbolon_client::connection::Connection;
 use symbolon_client::encryption::{Ciphertext, EncryptOptions, EncryptionContext};
 use symbolon_client::logins::Owner;
 use symbolon_client::mounts::MountPage;
-use symbolon_client::{Client, Error, Name};
+use symbolon_client::{Client, Error, Name, UNCONFIRMED, UNPINNED};
 use symbolon_files::escape;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
@@ -82,7 +82,7 @@ impl Backend {
         config.deadline = settings.timeout();
         config.report = Some(Arc::new(|refusal| match refusal.details.get(symbolon_protocol::multiparty::PROGRESS) {
             Some(progress) => tracing::info!("preparing for ECDSA: {}", escape::line(&progress.to_string())),
-            None if refusal.details.contains_key(symbolon_client::UNCONFIRMED) => {
+            None if [UNCONFIRMED, UNPINNED].iter().any(|mark| refusal.details.contains_key(*mark)) => {
                 tracing::warn!("{}", escape::line(&refusal.message));
             }
             None => tracing::warn!("trying another node: {}", escape::line(&refusal.message)),

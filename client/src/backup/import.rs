@@ -35,8 +35,8 @@ const FIRST_FORMAT: &str = "a backup file of the first format holds no schedules
                             settings: set them again, and also tenants, login roles, the subjects of clients, mounts, and \
                             the rules and labels of secrets. Earlier versions of signing keys no longer sign";
 
-const ON_CURVE: &str = "a handover has no vouchers: rotate the `encrypt` and `derive` keys, set the custodians again, \
-                        and give ordinary clients identities from `symbolon identity new --strict`";
+const ON_CURVE: &str = "a handover has no vouchers: rotate the `encrypt` and `derive` keys, and give ordinary clients \
+                        identities from `symbolon identity new --strict`";
 
 /// A key version that too few dealers have dealt.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -502,6 +502,7 @@ fn open(
         choose_state(states, &handovers.iter().flat_map(Verified::versions).collect()).ok_or_else(none)?;
     if is_on_curve {
         state.drop_custodians();
+        state.supplement.additions.steps.push(RestoreStep::Lost(ON_CURVE.to_owned()));
         notes.push(ON_CURVE.to_owned());
     }
     let older = handovers.iter().zip(backups).filter(|(_, backup)| backup.is_some() && *backup != backup_of(&state));

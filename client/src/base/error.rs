@@ -19,6 +19,9 @@ pub const UNCONFIRMED: &str = "unconfirmed";
 /// The detail that marks a report about a call which is still under way: the seconds that it has waited.
 #[doc(hidden)]
 pub const WAITING: &str = "waiting";
+/// The detail that marks a report about a switch to strictness which the client has followed without a pin: that pin.
+#[doc(hidden)]
+pub const UNPINNED: &str = "unpinned";
 /// The detail that marks a report about a proposal which has not taken this client's justification: its digest.
 #[doc(hidden)]
 pub const UNJUSTIFIED: &str = "unjustified";

@@ -47,11 +47,17 @@ pub fn create(path: &Path, identity: &Identity) -> Result<(), Error> {
         made.map_err(|error| Error::file("make the directory", directory, &error))?;
     }
     identity_file::create(path, identity).map_err(|error| not_created(path, &error))?;
-    let mut text = format!("{}\n", identity.public());
-    if let Some(key) = CommittingKey::of(identity) {
-        text += &format!("{} {}\n", public_key::OPENING, opening_text(key.opening()));
-    }
+    let text = public_lines(identity).join("\n") + "\n";
     output::create_new(&public, 0o644, text.as_bytes()).map_err(|error| not_created(&public, &error))
+}
+
+/// The lines of a public key file: the key, and the opening of a committing identity.
+#[doc(hidden)]
+#[must_use]
+pub fn public_lines(identity: &Identity) -> Vec<String> {
+    let opening =
+        CommittingKey::of(identity).map(|key| format!("{} {}", public_key::OPENING, opening_text(key.opening())));
+    std::iter::once(identity.public().to_string()).chain(opening).collect()
 }
 
 /// The file with the public key of the identity in `path`: its name with `.pub` appended.

@@ -25,7 +25,7 @@ use crate::transport::client::Client;
 use crate::transport::link::Link;
 use crate::transport::link::rpc::{Rpc, Sign};
 use crate::trust::key_cache::Need;
-use crate::trust::{Certified, Trust, bad, is_newer, newer, read};
+use crate::trust::{Basis, Certified, Trust, bad, is_newer, newer, read};
 
 /// The results of an evaluation.
 #[derive(Clone)]
@@ -292,7 +292,8 @@ impl Exchange<'_> {
         }
         let certificate: KeyCertificate = read("key certificate", certificate)?;
         trust.take_activations(proof)?;
-        let certified = trust.check_or_refuse(&certificate, &self.key, &certificate.core.name, version)?.ed25519();
+        let certified =
+            trust.check_on(Basis::Proof, &certificate, &self.key, &certificate.core.name, version)?.ed25519();
         let certified = Arc::new(certified.ok_or_else(|| bad("shows the certificate of another suite"))?);
         // An earlier epoch may have had a lower threshold, and whoever breaks the curve can compute its shares.
         let known = self.client.key_cache().certified(self.key, Some(version)).filter(|_| trust.is_strict());

@@ -86,8 +86,8 @@ impl fmt::Display for FormatError {
                  (-----BEGIN SSH SIGNATURE-----), whole"
             ),
             Self::PrivateKey => f.write_str(
-                "this is a private key; give the public key instead (`ssh-keygen -y -f FILE` or \
-                 `openssl pkey -in FILE -pubout` prints it)",
+                "this is a private key; give the public key instead (it is usually in FILE.pub; `ssh-keygen -y -f FILE` or \
+                 `openssl pkey -in FILE -pubout` prints that of another program's key)",
             ),
             Self::NotEd25519 { found } => write!(
                 f,

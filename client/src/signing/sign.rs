@@ -18,7 +18,7 @@ use crate::transport::client::Client;
 use crate::transport::connect::config::DEADLINE;
 use crate::transport::link::rpc::Sign;
 use crate::trust::key_cache::Need;
-use crate::trust::{AnyCertified, Trust, VerifiedKey, bad, not_ed25519, read};
+use crate::trust::{AnyCertified, Basis, Trust, VerifiedKey, bad, not_ed25519, read};
 
 /// Signatures that verify under a certified key.
 #[derive(Debug, Clone)]
@@ -299,7 +299,7 @@ impl Client {
     fn certified_signer(&self, key: &VerifiedKey, version: KeyVersion, bytes: &[u8]) -> Result<AnyCertified, Refusal> {
         if !bytes.is_empty() {
             let certificate: KeyCertificate = read("key certificate", bytes)?;
-            return self.trust().check_or_refuse(&certificate, &key.view.id, &key.view.name, version);
+            return self.trust().check_on(Basis::Proof, &certificate, &key.view.id, &key.view.name, version);
         }
         let known = key.any_current().filter(|known| known.core.version == version);
         known

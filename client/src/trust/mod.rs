@@ -376,7 +376,7 @@ impl Trust {
         key: &KeyId,
         name: &Name,
     ) -> Result<AnyCertified, Refusal> {
-        self.check_or_refuse(certificate, key, name, certificate.core.version)
+        self.check_on(Basis::Proof, certificate, key, name, certificate.core.version)
     }
 
     /// Verifies the certificate of one version of a key.
@@ -390,21 +390,10 @@ impl Trust {
         name: &Name,
         version: KeyVersion,
     ) -> Result<AnyCertified, Refusal> {
-        self.check_or_refuse(certificate, key, name, version).inspect(|_| self.note_served(key, version))
+        self.check_on(Basis::Proof, certificate, key, name, version).inspect(|_| self.note_served(key, version))
     }
 
     /// Like [`Trust::check_any_certificate`], but does not record that the version has been active.
-    pub(crate) fn check_or_refuse(
-        &self,
-        certificate: &KeyCertificate,
-        key: &KeyId,
-        name: &Name,
-        version: KeyVersion,
-    ) -> Result<AnyCertified, Refusal> {
-        self.check_on(Basis::Proof, certificate, key, name, version)
-    }
-
-    /// Like [`Trust::check_or_refuse`], on another basis.
     pub(crate) fn check_on(
         &self,
         basis: Basis,

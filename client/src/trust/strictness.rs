@@ -19,6 +19,7 @@ impl Trust {
         Strictness::from_flag(self.is_strict() || self.has_pin())
     }
 
+    /// Whether the verified chain is strict, so that vouchers can be checked. A pin alone does not make it so.
     pub(crate) fn is_strict(&self) -> bool {
         self.scope().is_some()
     }

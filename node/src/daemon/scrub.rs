@@ -28,7 +28,7 @@ const FIRST_WITHIN: Duration = Duration::from_secs(600);
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 pub(super) const THREAD: &str = "scrub";
 /// The largest of the files that a start reads beside the store.
-const FILE_BYTES: usize = 64 << 20;
+const FILE_BYTES: usize = symbolon_protocol::internal::strict::VOUCHED_TICKET_BYTES;
 
 /// The handle of the thread that scrubs. The thread ends after the handle is dropped.
 #[derive(Debug)]

@@ -13,7 +13,7 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{Digest, KeyId, NodeId};
 use symbolon_protocol::identity::{PublicKey, Signature};
 use symbolon_protocol::internal::envelope::needs_envelope;
-use symbolon_protocol::internal::strict::Vouchers;
+use symbolon_protocol::internal::strict::{Vouchers, switch_record};
 use symbolon_protocol::internal::{Protocol, knows_extensions_at};
 use symbolon_protocol::limits;
 use symbolon_protocol::outcome::Outcome;
@@ -351,7 +351,6 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Symbolon for ClientSe
             time_ms: self.core.clock_ms(),
             release: env!("CARGO_PKG_VERSION").to_owned(),
             state_version: records::cluster(&self.core.state_tables()).map_or(0, |cluster| cluster.state_version),
-            strict: self.core.is_strict(),
         }))
     }
 
@@ -361,7 +360,9 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Symbolon for ClientSe
         if !bool::from(expected.as_bytes().as_slice().ct_eq(&request.get_ref().proof)) {
             return Err(to_status(&Refusal::new(ErrorCode::WrongCluster, "this node belongs to another cluster")));
         }
-        Ok(Response::new(GenesisReply { genesis: bytes_of(self.core.genesis()) }))
+        let switch = switch_record(&self.core.state_tables()).ok().flatten();
+        let switch_pin = switch.map(|switch| switch.pin.to_string()).unwrap_or_default();
+        Ok(Response::new(GenesisReply { genesis: bytes_of(self.core.genesis()), switch_pin }))
     }
 
     async fn order(&self, request: Request<Call>) -> Result<Response<OrderReply>, Status> {

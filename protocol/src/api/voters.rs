@@ -57,7 +57,9 @@ impl Assurance {
             (Self::Switch(pin), Some(known)) if pin == known => Ok(()),
             (Self::Switch(_), None) => unverified("its cluster has switched to strictness, and no pin was given"),
             (Self::Switch(_), Some(_)) => unverified("its cluster has another pin than the given one"),
-            (Self::Curve, Some(_)) => unverified("its cluster was not strict at that entry: leave the pin out"),
+            (Self::Curve, Some(_)) => {
+                unverified("it lacks the switch that the given pin names, so it is older or forged")
+            }
             (Self::Genesis, Some(_)) => unverified("a pin was given, and its cluster was created strict and has none"),
         }
     }

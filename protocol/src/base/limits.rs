@@ -439,6 +439,8 @@ const _: () = assert!(ACCESS_PIECE_BYTES + ACCESS_PIECES * 32 + 2048 < SECRET_RE
 const _: () = assert!(TICK_MS < STATE_BEHIND_MS && CLOCK_WARN_MS < ENTRY_AHEAD_MS);
 const _: () = assert!(TICK_MS + ENTRY_AHEAD_MS < IDLE_LEADER_MS && IDLE_LEADER_MS < STATE_BEHIND_MS);
 const _: () = assert!(APPEND_BYTES + 64 * 1024 < PEER_ITEM_BYTES);
+// A page of links fits with their vouchers, of 4 KiB each. Only the switch to strictness has a larger request.
+const _: () = assert!(LINKS * (2 * REQUEST_BODY_BYTES + (1 + VOTERS) * 4096) + ENTRY_BYTES < PEER_ITEM_BYTES);
 const _: () = assert!(SNAPSHOT_CHUNK_BYTES + 64 * 1024 < PEER_ITEM_BYTES);
 
 /// The challenge in an attestation request, bytes.

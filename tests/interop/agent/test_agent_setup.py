@@ -12,7 +12,7 @@ import requests
 from cryptography import x509
 
 from applications import APPLICATIONS, outcome, round_trip
-from harness import BIN, Process, run, wait_for
+from harness import BIN, STRICT, Process, run, wait_for
 
 AGENT = BIN / "symbolon-agent"
 
@@ -168,8 +168,9 @@ def test_another_file_is_refused_as_a_token_file(cluster, tmp_path):
     (tmp_path / "own-key").write_text(f"{token}\n{(tmp_path / 'app.identity.pub').read_text()}")
     for file, line, kind in [
         ("app.identity", 1, "the header of an identity file"),
-        ("app.identity.pub", 1, "a public key"),
-        ("own-key", 2, "a public key"),
+        # In a strict cluster, the opening follows the key.
+        ("app.identity.pub", 2 if STRICT else 1, "a public key"),
+        ("own-key", 3 if STRICT else 2, "a public key"),
         (".env", 2, "a setting"),
         ("token.json", 1, "JSON"),
         ("agent.toml", 1, "a section header"),

@@ -10,14 +10,14 @@ from typing import NamedTuple
 
 import jwt
 import pytest
-from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from acl_support import EVERYTHING, Caller, hcl, in_parallel
 from auth_support import deployment
+from logins.issuer import ALGORITHM, NEW_KEY
 from vault_support import DevVault
 
-KEY = ec.generate_private_key(ec.SECP256R1())
+KEY = NEW_KEY[ALGORITHM]()
 PUBLIC_KEY = KEY.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode()
 CAPABILITIES = EVERYTHING.split()
 # No two differ only in case: Vault would take both for the alias that logged in first.
@@ -53,7 +53,7 @@ class Side(NamedTuple):
     def log_in(self, role, mount="jobs", **claims):
         now = int(time.time())
         claims = {"aud": "vault", "iat": now, "exp": now + 600, "sub": "a", "team": "a", "groups": []} | claims
-        login = {"role": role, "jwt": jwt.encode(claims, KEY, "ES256")}
+        login = {"role": role, "jwt": jwt.encode(claims, KEY, ALGORITHM)}
         granted = Caller(self.root.url, "").ok("POST", f"auth/{mount}/login", login)
         return Caller(self.root.url, granted["auth"]["client_token"])
 

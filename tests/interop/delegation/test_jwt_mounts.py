@@ -136,6 +136,7 @@ def test_replies_are_those_of_vault(twins, issuer):
     assert {name: one for name, one in found.items() if one} == {}
 
 
+@pytest.mark.ordinary
 def test_keys_and_registered_claims_are_checked_as_in_vault(twins, issuer, elliptic):
     now = int(time.time())
     stranger = Issuer("RS256")
@@ -416,6 +417,7 @@ def sign_in(api, mount, role="staff", redirect=REDIRECT, callback_mount=None, **
     return api.call("GET", f"auth/{callback_mount or mount}/oidc/callback?{urlencode(query)}")
 
 
+@pytest.mark.ordinary
 def test_sign_ins_are_decided_as_in_vault(twins, issuer):
     twins.write("auth/oidc/role/admins", **PEOPLE, bound_claims={"groups": "admins"})
     twins.write("auth/oidc/role/mail", **PEOPLE | {"user_claim": "email"})

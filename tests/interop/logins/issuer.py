@@ -12,6 +12,10 @@ from urllib.parse import parse_qsl, urlencode, urlsplit
 import jwt
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
+from harness import STRICT
+
+# A strict cluster takes no token that is signed on a curve. RSA keys take longer to generate.
+ALGORITHM = "RS256" if STRICT else "ES256"
 AUDIENCE = "symbolon"
 PERSON = "alice@example.com"
 NEW_KEY = {
@@ -51,7 +55,7 @@ class Handler(BaseHTTPRequestHandler):
 class Issuer(ThreadingHTTPServer):
     """Serves during its `with` block. `devices` has a person's answer for each user code: an error, or None."""
 
-    def __init__(self, algorithm="ES256"):
+    def __init__(self, algorithm=ALGORITHM):
         super().__init__(("127.0.0.1", 0), Handler)
         self.url, self.algorithm = f"http://127.0.0.1:{self.server_port}", algorithm
         self.codes, self.devices, self.key_fetches, self.exchanges = {}, {}, 0, 0

@@ -8,7 +8,7 @@ import pytest
 from hvac.exceptions import InvalidRequest, VaultDown
 
 from harness import BIN, run, wait_for
-from issuer import AUDIENCE, NEW_KEY, Issuer, b64url
+from issuer import ALGORITHM, AUDIENCE, NEW_KEY, Issuer, b64url
 from login_support import accepts, log_in, try_login
 from strict_provider import DISCOVERY, Provider, Proxy
 
@@ -37,7 +37,7 @@ def test_the_issuers_keys_follow_a_rotation_and_outlast_an_outage(broker, add_ro
 
     # During the outage nobody can tell whether an unknown key is the issuer's.
     current = issuer.token()
-    forged = jwt.encode(issuer.claims(), NEW_KEY["ES256"](), "ES256", {"kid": issuer.key_id})
+    forged = jwt.encode(issuer.claims(), NEW_KEY[ALGORITHM](), ALGORITHM, {"kid": issuer.key_id})
     issuer.rotate()
     wait_for("the next fetch", lambda: try_login(broker, role, issuer.token()).status_code == 503, interval=0.5)
     with pytest.raises(InvalidRequest, match="no key of the issuer"):

@@ -13,11 +13,12 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from hvac.exceptions import Forbidden, InvalidRequest
 
 import gcp_client
-from issuer import AUDIENCE, NEW_KEY, Issuer, b64url
+from harness import STRICT
+from issuer import ALGORITHM, AUDIENCE, NEW_KEY, Issuer, b64url
 from login_support import BROKER, KEY, TEXT, accepts, decrypt, encrypt, log_in, sessions
 
 
-@pytest.mark.parametrize("algorithm", NEW_KEY)
+@pytest.mark.parametrize("algorithm", [name for name in NEW_KEY if not STRICT or name.startswith(("RS", "PS"))])
 def test_a_token_gives_the_rights_of_the_role(broker, cluster, add_role, algorithm):
     with Issuer(algorithm) as issuer:
         role = add_role("--ttl", "10m", issuer=issuer)
@@ -67,9 +68,9 @@ def test_no_other_token_opens_a_session_or_reaches_a_log(broker, cluster, issuer
         "algorithm is HS256": [confused],
         "not a JSON Web Token": ["hunter2-hunter2"],
         "no key of the issuer": [
-            jwt.encode(issuer.claims(), NEW_KEY["ES256"](), "ES256", {"kid": issuer.key_id}),
-            f"{unsigned('ES256')}.{signature}",
-            f"{unsigned('ES256')}.",
+            jwt.encode(issuer.claims(), NEW_KEY[ALGORITHM](), ALGORITHM, {"kid": issuer.key_id}),
+            f"{unsigned(ALGORITHM)}.{signature}",
+            f"{unsigned(ALGORITHM)}.",
         ],
     }
     for reason, tokens in refusals.items():
@@ -91,7 +92,7 @@ def test_a_token_that_cannot_be_read_is_told_why(broker, issuer, role):
         return f"{b64url(json.dumps(members).encode())}.{issuer.token().partition('.')[2]}"
 
     def signed(claims, **members):
-        return jwt.api_jws.encode(claims.encode(), issuer.key, "ES256", members)
+        return jwt.api_jws.encode(claims.encode(), issuer.key, ALGORITHM, members)
 
     for token, reason in (
         (with_header(alg="ES256K"), "algorithm is ES256K"),
@@ -100,7 +101,7 @@ def test_a_token_that_cannot_be_read_is_told_why(broker, issuer, role):
         (f'"{issuer.token()}"', "a quote"),
         (with_header(alg="RSA-OAEP", enc="A256GCM") + ".a.b", "is encrypted"),
         (issuer.token(padding="x" * 30_000), "at most 32768 bytes"),
-        (with_header(alg="ES256", kid=7), "header has the wrong type"),
+        (with_header(alg=ALGORITHM, kid=7), "header has the wrong type"),
         (signed(json.dumps(issuer.claims()), crit=["x"], x=1), "extension"),
         (signed("text"), "not a JSON object"),
     ):
@@ -108,6 +109,7 @@ def test_a_token_that_cannot_be_read_is_told_why(broker, issuer, role):
             log_in(broker, role, token)
 
 
+@pytest.mark.ordinary
 def test_es512_is_checked_like_any_other_algorithm(broker, add_role):
     with Issuer("ES512") as issuer:
         role, message = add_role(issuer=issuer), issuer.token().rpartition(".")[0]

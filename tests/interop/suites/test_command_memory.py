@@ -62,6 +62,26 @@ def test_key_import_exits_without_the_key(cluster, name, tmp_path, require, kind
     assert not found_at_exit(served, ["key", "import", name, tmp_path / "key"], cluster.env(), tmp_path / "trace")
 
 
+def test_a_command_exits_without_the_secrets_of_a_committing_identity(cluster, name, tmp_path, require):
+    require("strace")
+    file = tmp_path / "identity"
+    cluster.cli("identity", "new", "--strict", "--file", file)
+    cluster.cli("client", "add", name, "--public-key", f"{file}.pub", "--role", "auditor", "--key", "*")
+    seed = bytes.fromhex(file.read_text().split()[1])
+
+    def derived(part):
+        tag = f"symbolon/identity/{part}/v1".encode()
+        return hashlib.sha512(len(tag).to_bytes(4) + tag + seed).digest()
+
+    served = Served()
+    served.add("seed", seed, seed.hex().encode())
+    served.add("ML-DSA seed", derived("ml-dsa")[:32])
+    # FIPS 204 expands the seed to a public part, the seed of the secret vectors, and the key of the nonces.
+    served.add("ML-DSA key", hashlib.shake_256(derived("ml-dsa")[:32] + bytes([4, 4])).digest(128)[32:])
+    served.add("nonce prefix", derived("nonce")[:32])
+    assert not found_at_exit(served, ["key", "list"], cluster.env(file), tmp_path / "trace")
+
+
 def test_a_command_with_too_small_a_stack_to_wipe_succeeds():
     def limit_stack():
         resource.setrlimit(resource.RLIMIT_STACK, (1 << 20, 1 << 20))

@@ -5,12 +5,12 @@ import time
 from urllib.parse import quote
 
 import jwt
-from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from logins.issuer import ALGORITHM, NEW_KEY
 from vault_support import Server
 
-KEY = ec.generate_private_key(ec.SECP256R1())
+KEY = NEW_KEY[ALGORITHM]()
 PUBLIC_KEY = KEY.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode()
 SECRETS = {
     **{path: {"at": path} for path in ("default/shop", "default/shop/db", "default/billing", "prod/shop")},
@@ -84,7 +84,7 @@ class Api(Server):
 
 def signed(claims):
     now = int(time.time())
-    return jwt.encode({"iat": now - 5, "exp": now + 3600, **claims}, KEY, "ES256")
+    return jwt.encode({"iat": now - 5, "exp": now + 3600, **claims}, KEY, ALGORITHM)
 
 
 def furnish(vault):

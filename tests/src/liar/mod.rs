@@ -192,7 +192,9 @@ impl Symbolon for Proxy {
     async fn show_genesis(&self, request: Request<GenesisRequest>) -> Answer<GenesisReply> {
         let lie = self.telling.lies.lock().expect("a sound lie").genesis.clone();
         match lie {
-            Some(genesis) => Ok(Response::new(GenesisReply { genesis: encode(&genesis?).into() })),
+            Some(genesis) => {
+                Ok(Response::new(GenesisReply { genesis: encode(&genesis?).into(), ..Default::default() }))
+            }
             None => Ok(Response::new(self.honest().show_genesis(request.into_inner()).await?.into_inner())),
         }
     }

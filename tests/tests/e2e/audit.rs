@@ -11,7 +11,7 @@ use symbolon_protocol::audit::event::Filter;
 use symbolon_protocol::audit::question::{Page, Question};
 use symbolon_protocol::request::{Action, SignedRequest};
 use symbolon_protocol::state::records::ClientRecord;
-use symbolon_protocol::wire::{decode, encode};
+use symbolon_protocol::wire::{Bytes, decode, encode};
 use symbolon_tests::hurt::{check_store, copy};
 use symbolon_tests::tamper::Tampered;
 use symbolon_tests::{Cli, Cluster, PATIENCE, Raw, body, clock, skip, wait_until};
@@ -343,12 +343,14 @@ fn tamper(directory: &Path) -> Vec<(&'static str, String)> {
     store.bend("audit", &numbered(b"r", 9));
     store.bend("state", &numbered(b"T\0", 12));
     // One that can still be read.
-    let client: ClientRecord = decode(&store.rows("state", b"Cbuilder")[0].1).unwrap();
-    store.put("state", b"Cbuilder", &encode(&ClientRecord { added_ms: client.added_ms + 1, ..client }));
+    store.put("state", b"Cbuilder", &added_later(&store.rows("state", b"Cbuilder")[0].1));
     let usage = store.rows("usage", b"u");
     store.remove("usage", &usage[1].0);
-    let chunks = store.rows("snapshot", b"c");
-    store.bend("snapshot", &chunks[0].0);
+    let (chunk, pairs) = store.rows("snapshot", b"c").remove(0);
+    let mut pairs: Vec<(Bytes, Bytes)> = decode(&pairs).unwrap();
+    let (_, admin) = pairs.iter_mut().find(|(key, _)| key.0 == b"Cadmin").unwrap();
+    admin.0 = added_later(&admin.0);
+    store.put("snapshot", &chunk, &encode(&pairs));
     // The oldest with a request: Raft itself reads the newest, and who votes.
     let log = store.rows("raft", b"l").into_iter().find(|(_, entry)| entry.len() > 200).unwrap();
     store.bend("raft", &log.0);
@@ -360,6 +362,11 @@ fn tamper(directory: &Path) -> Vec<(&'static str, String)> {
         ("usage", "record 2".to_owned()),
         ("log", format!("entry {}", at(&log.0))),
     ]
+}
+
+fn added_later(client: &[u8]) -> Vec<u8> {
+    let client: ClientRecord = decode(client).unwrap();
+    encode(&ClientRecord { added_ms: client.added_ms + 1, ..client })
 }
 
 fn cut_records(directory: &Path, count: usize) {

@@ -156,7 +156,7 @@ fn names_of_clients(cluster: &Cluster) {
     assert!(made.stderr.contains("exists"), "{made}");
 
     let public = fs::read_to_string(cluster.scratch("made/identity.pub")).unwrap();
-    assert!(shown.contains(public.trim()), "{shown}");
+    assert!(shown.contains(public.lines().next().unwrap()), "{shown}");
     cli.ok(&["client", "add", "made", "--public-key", public.trim(), "--role", "signer", "--key", "release*"]);
     let listed = cli.json(&["client", "list"]).to_string();
     assert!(listed.contains("made") && listed.contains("release*") && listed.contains("signer"), "{listed}");

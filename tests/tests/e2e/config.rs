@@ -22,7 +22,8 @@ fn append(sh: &Shell, text: &str) {
 }
 
 fn public_key(sh: &Shell, identity: &str) -> String {
-    sh.ok(&format!("symbolon identity new --file {identity}")).text().trim().to_owned()
+    sh.ok(&format!("symbolon identity new --file {identity} >&2; symbolon identity show --full --file {identity}"))
+        .text()
 }
 
 fn waiting_proposals(sh: &Shell) -> Vec<String> {

@@ -79,8 +79,7 @@ fn only_the_id_is_believed(cluster: &Cluster, sh: &Shell) {
 fn a_person_connects(cluster: &Cluster, sh: &Shell, target: &str) {
     let connect = format!("symbolon connect {target} --role 'signer=release*,auditor=release*,secret-reader=app/*'");
     let first = sh.ok(&on("olga", &connect)).says("created the identity").says("it is the default");
-    let public_key = sh.read("olga/.config/symbolon/identity.pub");
-    let public_key = public_key.trim();
+    let public_key = sh.public_key("olga/.config/symbolon/identity.pub");
     let roles = r#"["signer=release*", "auditor=release*", "secret-reader=app/*"]"#;
     assert_eq!(first.text(), format!("[clients.olga]\npublic_key = \"{public_key}\"\nroles = {roles}"));
     first.clone().says(&format!("client add olga --public-key {public_key} --role signer,auditor --key 'release*'"));
@@ -97,7 +96,7 @@ fn a_person_connects(cluster: &Cluster, sh: &Shell, target: &str) {
 
 fn nothing_is_overwritten(cluster: &Cluster, sh: &Shell, target: &str) {
     // Bob has an identity, and the default genesis file is that of another cluster.
-    let public_key = sh.ok(&on("bob", "symbolon identity new")).text();
+    let public_key = sh.ok(&on("bob", "symbolon identity new $STRICT")).text();
     let other = Genesis { salt: [0; 16], ..cluster.genesis().clone() }.to_file();
     fs::write(sh.path("bob/.config/symbolon/genesis"), &other).unwrap();
     sh.ok(&on("bob", &format!("symbolon connect {target} --save-as new"))).prints(&public_key).says("--profile new");
@@ -134,7 +133,7 @@ fn the_backup_service_connects(sh: &Shell, target: &str) {
 
 fn the_agent_connects(sh: &Shell, target: &str) {
     let init = on("app", &format!("symbolon-agent --init kms --connect {target} --role signer=release"));
-    let first = sh.ok(&init).prints("[clients.agent]\n").prints(sh.read("kms/identity.pub").trim());
+    let first = sh.ok(&init).prints("[clients.agent]\n").prints(&sh.public_key("kms/identity.pub"));
     let token = sh.read("kms/token");
     let again = sh.ok(&format!("{init} --endpoints 127.0.0.1:1")).says("ignored, as flag or variable: --endpoints");
     assert_eq!(again.text(), first.text());

@@ -94,7 +94,7 @@ fn an_approved_degraded_rotation_heals_when_the_node_is_replaced() {
 
     let peer = cluster.free_address();
     let client = cluster.free_address();
-    sh.ok(&format!("symbolond init --dir node4 --name node4 --peer {peer} --client {client} >enrolment"));
+    sh.ok(&format!("symbolond init $STRICT --dir node4 --name node4 --peer {peer} --client {client} >enrolment"));
     let mut replacing = sh.spawn("symbolon member replace node3 enrolment --id 4 --lost --ticket ticket &>replace.log");
     wait_until("the ticket", PATIENCE, || sh.path("ticket").exists());
     sh.ok("echo y | symbolond join --dir node4 --ticket ticket $SYMBOLON_GENESIS");

@@ -88,7 +88,9 @@ fn the_others_shut_a_stolen_administrator_out_and_see_what_it_did() {
     assert!(!sh.ok("symbolon client changes bob").text().contains("Still in effect"));
     sh.ok("symbolon audit log --client bob").prints("bob").says("this shows only changes");
 
-    sh.ok("symbolon client list --removed").prints(sh.read("bob.pub").trim());
+    sh.ok("symbolon client list --removed").prints(&sh.public_key("bob.pub"));
+    // A strict cluster takes an administrator only with all of its public file.
+    sh.ok(r#"for file in bob.pub backdoor.pub; do sed -i "s/$(head -n 1 $file)/$(xargs <$file)/" cluster.toml; done"#);
     sh.fails(2, "identities that were removed from the cluster: backdoor, bob", "symbolon config apply cluster.toml")
         .says("which admin removed at");
     sh.fails(2, "the cluster: bob", "symbolon config apply cluster.toml --readmit backdoor");
@@ -150,7 +152,7 @@ fn the_changes_of_a_client_are_confirmed_and_each_kind_can_be_undone() {
         (liar.told() > 0).then_some(changes)
     });
     let undo = Vec::from_iter(changes.lines().filter_map(|line| Some(line.split_once("  # ")?.0.trim())));
-    let readmit = format!("symbolon client add app --public-key {} --role EARLIER_ROLE", sh.read("app.pub").trim());
+    let readmit = format!("symbolon client add app --public-key {} --role EARLIER_ROLE", sh.public_key("app.pub"));
     let expected = [
         "symbolon client remove backdoor",
         "symbolon key suspend planted",

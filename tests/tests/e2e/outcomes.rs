@@ -96,7 +96,7 @@ fn a_repeat_finds_its_outcome_and_a_late_error_names_the_commit() {
     let sh = Shell::new(cluster.cli());
     let peer = cluster.free_address();
     let client = cluster.free_address();
-    sh.ok(&format!("symbolond init --dir new --name new --peer {peer} --client {client}"));
+    sh.ok(&format!("symbolond init $STRICT --dir new --name new --peer {peer} --client {client}"));
     let add = "symbolon member add new/enrolment --id 4 --learner";
     let error = sh.fails(1, "was committed", &format!("{add} -o json >/dev/full")).error();
     assert_eq!(error["details"]["outcome"], "committed", "{error}");

@@ -9,7 +9,7 @@ fn an_output_is_never_an_input_a_key_or_another_output() {
     sh.ok("symbolon key create k; symbolon audit init; symbolon audit checkpoint --out old
            echo document >m; echo second >n; ln -s m soft; ln m hard; ln -s m n.sig
            cp $SYMBOLON_IDENTITY me; cp $SYMBOLON_GENESIS genesis; ssh-keygen -q -t ed25519 -N '' -f ssh
-           symbolond init --dir new --name new --peer 127.0.0.1:1 --client 127.0.0.1:2 >line
+           symbolond init $STRICT --dir new --name new --peer 127.0.0.1:1 --client 127.0.0.1:2 >line
            openssl genpkey -algorithm ed25519 -outform DER -out der
            sha256sum der m me genesis ssh old line new/seal.key >sums");
     for command in [

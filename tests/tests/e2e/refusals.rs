@@ -12,7 +12,7 @@ use symbolon_protocol::identity::{Identity, PublicKey, Signature};
 use symbolon_protocol::limits;
 use symbolon_protocol::request::{Action, Grant, MessageDigest, Role, SignatureRole, SignedRequest};
 use symbolon_tests::{
-    Cli, Cluster, PATIENCE, Random, Raw, assert_signs, body, now_ms, public_key, sign_body, wait_until,
+    Cli, Cluster, PATIENCE, Random, Raw, assert_signs, body, now_ms, public_key, sign_body, strictness, wait_until,
 };
 
 /// The cluster with one key, `release`, and somebody who may sign with it.
@@ -109,7 +109,7 @@ fn strangers_and_the_unauthorised(scene: &mut Scene) {
     let (auditor, _) = cluster.new_client("auditor", "auditor", "*");
     let (keeper, _) = cluster.new_client("keeper", "key-admin", "team/*");
     auditor.ok(&["key", "show", "release"]);
-    let friend = stranger.public().to_string();
+    let friend = format!("{}.pub", path.display());
     for (who, arguments) in [
         (&scene.signer, &["key", "create", "release2"][..]),
         (&scene.signer, &["key", "revoke", "release", "--reason", "no right to"]),
@@ -256,7 +256,8 @@ fn replayed(scene: &mut Scene) {
 
 fn other_clusters(scene: &mut Scene) {
     let other = scene.sign_changed(b"elsewhere", |body| body.cluster = ClusterId::from_bytes([7; 32]));
-    assert_eq!(other, ErrorCode::WrongCluster);
+    // A voucher names its cluster too, and is checked first.
+    assert_eq!(other, if strictness().is_strict() { ErrorCode::BadSignature } else { ErrorCode::WrongCluster });
 
     // A client that follows another genesis does not even talk to these nodes: it does not know their keys.
     let mut genesis = scene.cluster.genesis().clone();
@@ -271,7 +272,9 @@ fn other_clusters(scene: &mut Scene) {
     let mut genesis = scene.cluster.genesis().clone();
     genesis.salt[0] ^= 1;
     fs::write(&file, genesis.to_file()).unwrap();
-    scene.signer.with("SYMBOLON_GENESIS", &file).refused(3, "wrong_cluster", &["status"]);
+    // In a strict cluster, already the voucher of a connection names the cluster.
+    let (exit, code) = if strictness().is_strict() { (4, "unreachable") } else { (3, "wrong_cluster") };
+    scene.signer.with("SYMBOLON_GENESIS", &file).refused(exit, code, &["status"]);
 }
 
 fn unknown_and_taken(scene: &Scene) {

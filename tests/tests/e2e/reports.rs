@@ -86,14 +86,17 @@ fn algorithms_and_cost_follow_the_keys_and_their_use() {
     };
     let expected = json!([["rotate", ["data"]], ["migrate", ["release"]], ["await_standard", ["www"]]]);
     assert_eq!(plan(sh.run("symbolon report algorithms --check -o json").exits(5).json()), expected);
-    sh.ok("symbolon key migrate release --suite ed25519-mldsa65 --name next");
+    sh.ok("symbolon key migrate release --suite ed25519-mldsa65 --name next").says("this cluster is not strict");
     assert_eq!(plan(sh.ok("symbolon report algorithms --check -o json").json())[1], json!(["retire", ["release"]]));
-    let harms = json!([{"harm": "computes_key", "keys": ["data", "release", "www"]}, {"harm": "controls_key", "keys": ["next"]}]);
+    let broken_curve = sh.ok("symbolon report algorithms -o json").json()["broken_curve"].clone();
+    let harms = broken_curve["keys"].as_array().unwrap().iter().map(|group| json!([group["harm"], group["keys"]]));
     assert_eq!(
-        sh.ok("symbolon report algorithms -o json").json()["broken_curve"],
-        json!({"strict": false, "keys": harms})
+        Value::from_iter(harms),
+        json!([["computes_key", ["data", "release", "www"]], ["controls_key", ["next"]]])
     );
-    sh.run("symbolon doctor --production").says("can become an administrator");
+    assert_eq!(sh.run("symbolon doctor --production -o json").json()["broken_curve"], broken_curve);
+    sh.run("symbolon doctor").says("can become an administrator");
+    sh.run("symbolon doctor --production").says("not hybrid: next; run `symbolon cluster strict status`");
     sh.ok("symbolon key revoke release --reason migrated");
     sh.ok("symbolon report algorithms --check").prints("Ed25519+ML-DSA-65");
 

@@ -78,7 +78,7 @@ fn the_commands_in_the_status_close_every_step() {
 
     assert!(command_for(&sh, "scheduled action").contains("--version 1"));
     for words in ["`olga`", "`hybrid`", "`loose`", "scheduled action", "is valid again"] {
-        sh.ok(&command_for(&sh, words));
+        sh.ok(&command_for(&sh, words).replace("FILE.pub", "olga.pub"));
     }
     assert_eq!(command_for(&sh, "`deleted`"), "symbolon key delete deleted --confirm deleted");
     assert_eq!(command_for(&sh, "`trimmed`"), "symbolon key delete trimmed --confirm trimmed --version 1");

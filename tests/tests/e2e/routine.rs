@@ -92,6 +92,13 @@ fn an_administrator_changes_its_identity_and_keeps_its_seats() {
     sh.ok("symbolon group list").prints("bob");
     let relocate = "symbolon member move node3 --client 127.0.0.1:1 --identity";
     sh.fails(3, "use the client's new one", &format!("{relocate} app"));
+    sh.ok("symbolon identity new --file third");
+    sh.fails(
+        3,
+        "only your current identity",
+        "symbolon client set-identity admin --public-key third.pub --identity app",
+    );
+    sh.run("symbolon sign release m --identity third").exits(3);
     sh.ok(&format!("{relocate} next; symbolon client set-identity bob --public-key next.pub"));
     sh.run("symbolon sign release m --identity app").exits(3);
     // A client that knows only the genesis file follows every link.

@@ -15,7 +15,7 @@ use symbolon_protocol::request::{
 use symbolon_protocol::usage::UsageRecord;
 use symbolon_protocol::wire::{decode, encode};
 use symbolon_tests::tamper::Tampered;
-use symbolon_tests::{Cli, Cluster, Raw, Shell, body};
+use symbolon_tests::{Cli, Cluster, Raw, Shell, body, strictness};
 use tokio::runtime::Runtime;
 
 /// Some fields of each use that a complete search finds.
@@ -120,7 +120,7 @@ fn a_token_is_found_with_its_descendants_and_no_other() {
          for path in parent child grandchild sibling login; do echo value | symbolon secret put $path --key data; done
          symbolon login-role add jobs --method approle --broker admin --grant secret-reader=login");
     let shop = cluster.new_client("shop", "secret-reader", "*").0;
-    let identity = |seed| Identity::from_seed(&[seed; 32]);
+    let identity = |seed| strictness().identity(&[seed; 32]);
     let hour = Duration::from_secs(3_600);
     let read =
         async |client: &Client, path| drop(client.get_secret(&SecretPath::new(path).unwrap(), None).await.unwrap());

@@ -95,7 +95,7 @@ fn only_keys_that_the_identity_may_sign_with_are_offered() {
     let sh = shell(cluster.cli());
     sh.ok("symbolon audit init; for key in ci-a ci-b ci-paused other; do symbolon key create $key; done
            symbolon key create ci-log --payload checkpoint --origin x; symbolon key suspend ci-paused
-           ssh-keygen -q -t ed25519 -N '' -f ci
+           if [[ $STRICT ]]; then symbolon identity new --file ci; else ssh-keygen -q -t ed25519 -N '' -f ci; fi
            symbolon client add ci --public-key ci.pub --role signer --key 'ci-*'
            symbolon client add ci --public-key ci.pub --role auditor --key '*'");
     for (arguments, expected) in [

@@ -7,7 +7,10 @@ mod reply_keys;
 mod switch;
 
 use serde_json::json;
-use symbolon_tests::{Cluster, Shell};
+use symbolon_client::keyfile;
+use symbolon_protocol::internal::strict::{forging_identity, is_unvouched};
+use symbolon_protocol::request::{Action, RequestSignature, SignedRequest};
+use symbolon_tests::{Cluster, Raw, Shell, body};
 
 use crate::membership::{Newcomer, join, wait_member};
 use crate::suites::let_ann_approve;
@@ -30,8 +33,8 @@ fn a_strict_cluster_serves_keys_secrets_and_audits_across_a_restart() {
     let report = sh.ok("symbolon report algorithms -o json").json();
     let harms = &report["broken_curve"]["keys"];
     assert_eq!(harms[0]["keys"].as_array().unwrap().iter().filter(|key| *key == "release").count(), 1, "{report}");
-    assert_eq!(harms[1], json!({"harm": "needs_one_holder", "keys": ["data", "secrets"]}));
-    assert_eq!(harms[2], json!({"harm": "none", "keys": ["hybrid"]}));
+    assert_eq!([&harms[1]["harm"], &harms[1]["keys"]], [&json!("needs_one_holder"), &json!(["data", "secrets"])]);
+    assert_eq!(harms[2], json!({"harm": "none", "next_step": null, "keys": ["hybrid"]}));
     cluster.kill_all();
     cluster.start_all();
     sh.ok("symbolon sign release message --out signature; symbolon verify release message signature
@@ -39,6 +42,8 @@ fn a_strict_cluster_serves_keys_secrets_and_audits_across_a_restart() {
            test \"$(symbolon secret get shop/password)\" = 'correct horse'
            symbolon key revoke release --reason retired
            symbolon audit verify --cluster");
+    // The vouchers of seven voters make a proof this long.
+    sh.ok("{ printf 'old 1\\n%070000d\\n\\n' 0; symbolon audit checkpoint; } >proof; symbolon audit checkpoint --since proof");
     sh.fails(5, "revoked", "symbolon sign release message --out -");
     // A node that cannot prove a certificate has not shown a false one.
     [2, 3].into_iter().for_each(|node| cluster.kill(node));
@@ -86,6 +91,30 @@ fn a_member_joins_after_an_approval_and_a_new_client_follows() {
 }
 
 #[test]
+fn the_command_that_connect_prints_registers_a_backup_service() {
+    let cluster = strict_cluster();
+    let sh = Shell::new(cluster.cli());
+    let host = cluster.endpoint(1);
+    let id = cluster.genesis().cluster_id();
+    sh.ok(&format!(
+        "(unset SYMBOLON_IDENTITY; symbolon connect {host} --cluster {id} --dir job --name job --role backup) 2>printed
+         grep 'symbolon client add' printed | sh; symbolon client list"
+    ))
+    .prints("backup on *");
+}
+
+#[test]
+fn a_public_file_can_be_made_again_or_converted_and_an_ordinary_one_draws_a_warning() {
+    let cluster = strict_cluster();
+    let sh = Shell::new(cluster.cli());
+    sh.ok("symbolon identity new --file olga; symbolon identity show --full --file olga | iconv -t UTF-16 >again.pub
+           symbolon client add olga --public-key again.pub --role operator; symbolon --identity olga member list
+           symbolon custodian new olga --existing --key olga --out olga.custodian");
+    sh.ok("ssh-keygen -q -t ed25519 -N '' -f ssh; symbolon client add ci --public-key ssh.pub --role signer --key ci")
+        .says("an identity without one cannot act here");
+}
+
+#[test]
 fn a_second_factor_needs_its_own_voucher_and_its_whole_public_file() {
     let cluster = strict_cluster();
     let sh = Shell::new(cluster.cli());
@@ -98,6 +127,18 @@ fn a_second_factor_needs_its_own_voucher_and_its_whole_public_file() {
     sh.ok("symbolon client credential add admin --public-key - <spare.pub");
     sh.fails(3, "second", "symbolon sign release message --out -");
     sh.ok("symbolon --second-factor spare sign release message --out -");
+
+    let genesis = cluster.genesis();
+    let admin = cluster.administrator();
+    let forger = forging_identity(&keyfile::load(&sh.path("spare")).unwrap());
+    let request =
+        SignedRequest::sign(&body(genesis, &admin, Action::RemovePolicy { name: "p".parse().unwrap() }), &admin);
+    let factor = RequestSignature::confirm(&forger, &genesis.cluster_id(), &request.body.0);
+    let forged = request.clone().with_factor(factor);
+    let mut raw = Raw::connect(genesis, &cluster.endpoint(1));
+    raw.vouch(genesis, &admin, &request);
+    assert!(is_unvouched(&raw.order(&forged).unwrap_err()));
+    raw.order(&request).unwrap();
 }
 
 #[test]

@@ -69,6 +69,12 @@ struct KnownKey {
     versions: BTreeMap<KeyVersion, u64>,
 }
 
+/// Whether an error may mean that the session is over: it has expired, the custodians have changed, or the client has a
+/// new identity.
+fn is_closed(error: &Error) -> bool {
+    matches!(error.code(), ErrorCode::NotFound | ErrorCode::WrongState | ErrorCode::PermissionDenied)
+}
+
 /// A running backup service.
 pub struct Service<'a> {
     client: &'a Client,
@@ -77,6 +83,8 @@ pub struct Service<'a> {
     notify: &'a dyn Fn(Notice),
     without: BTreeSet<NodeId>,
     session: Option<Session>,
+    /// Whether the last session that was lost had just been opened.
+    was_session_short: bool,
     /// The request for the next session, while it waits for approvals.
     proposal: Option<(Digest, Instant)>,
     /// The session under which the state was last written, and the custodians that this state names.
@@ -124,6 +132,7 @@ impl<'a> Service<'a> {
             options,
             notify,
             session: None,
+            was_session_short: false,
             proposal: None,
             custody: None,
             cursor: None,
@@ -149,14 +158,13 @@ impl<'a> Service<'a> {
     /// Any failure of the cluster or the disk. Nothing is lost, and the next step tries again.
     pub async fn step(&mut self) -> Result<Option<Duration>, Error> {
         let result = self.write().await;
-        // The session may be over: it has expired, or the custodians have changed.
-        let is_closed = |error: &Error| matches!(error.code(), ErrorCode::NotFound | ErrorCode::WrongState);
         if let Some(id) = self.session.as_ref().map(|session| session.id)
             && result.as_ref().is_err_and(is_closed)
             && self.check_session(id).await.as_ref().is_err_and(is_closed)
         {
-            // That is a fault only if it was opened just now.
-            if self.session.take().is_some_and(|session| session.opened.elapsed() > SHORT_LIFE) {
+            let is_young = self.session.take().is_some_and(|session| session.opened.elapsed() <= SHORT_LIFE);
+            // That is a fault only if the session before it was as short.
+            if !(std::mem::replace(&mut self.was_session_short, is_young) && is_young) {
                 return Ok(Some(Duration::ZERO));
             }
         }
@@ -215,7 +223,7 @@ impl<'a> Service<'a> {
             return match self.check_session(id).await {
                 Err(error) if error.code() == ErrorCode::NotFound => Err(waits(id).into()),
                 polled => polled.map(|()| (id, 0)).inspect_err(|error| {
-                    self.proposal.take_if(|_| error.code() == ErrorCode::WrongState);
+                    self.proposal.take_if(|_| is_closed(error));
                 }),
             };
         }

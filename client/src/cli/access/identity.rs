@@ -15,7 +15,7 @@ pub(crate) enum Command {
     /// Create an identity: FILE (keep it private) and FILE.pub (give it to the administrator)
     New(New),
     /// Print the public key of an identity
-    Show(File),
+    Show(Show),
 }
 
 #[derive(Debug, clap::Args)]
@@ -35,26 +35,37 @@ pub(crate) struct New {
     strict: bool,
 }
 
+#[derive(Debug, clap::Args)]
+pub(crate) struct Show {
+    #[command(flatten)]
+    file: File,
+    /// Print all that the .pub file has, on one line, as a strict cluster needs of administrators and operators
+    #[arg(long)]
+    full: bool,
+}
+
 pub(crate) fn run(context: &Context, command: Command) -> Done {
+    let is_full = matches!(command, Command::Show(Show { full: true, .. }));
     let (file, new) = match command {
         Command::New(New { file, strict: true }) => (file.file, Some(Strictness::Strict)),
         Command::New(New { file, strict: false }) => (file.file, Some(context.strictness())),
-        Command::Show(args) => (args.file, None),
+        Command::Show(Show { file, .. }) => (file.file, None),
     };
     let file = file.map_or_else(|| context.identity_path(), |file| Ok(file.expose().to_owned()))?;
-    let public = if let Some(strictness) = new {
+    let identity = if let Some(strictness) = new {
         let identity = strictness.generate(&mut OsRng);
         keyfile::create(&file, &identity)?;
-        identity.public()
+        identity
     } else {
-        keyfile::load(&file)?.public()
+        keyfile::load(&file)?
     };
+    let public_key = if is_full { keyfile::public_lines(&identity).join(" ") } else { identity.public().to_string() };
     if context.out.is_json() {
-        let document = json::Identity { file: file.display().to_string(), public_key: public.to_string() };
+        let document = json::Identity { file: file.display().to_string(), public_key };
         return context.out.json(&document);
     }
     if new.is_some() {
         context.out.note(&format!("created {} and {}", file.display(), keyfile::public_path(&file).display()));
     }
-    context.out.line(&public.to_string())
+    context.out.line(&public_key)
 }

@@ -88,7 +88,7 @@ pub(crate) async fn checkpoint(context: &Context, args: Checkpoint) -> Done {
 
 /// The checkpoint at the end of a file, whatever proof stands before it.
 fn checkpoint_in(path: &Path) -> Done<note::Checkpoint> {
-    let text = files::read_lines(path, ErrorCode::InvalidArgument)?;
+    let text = read_audit_file(path).map_err(files::refused(ErrorCode::InvalidArgument, path))?;
     let is_proof = text.starts_with("old ") || text.starts_with("c2sp.org/");
     let note = if is_proof { text.split_once("\n\n").map_or("", |(_, note)| note) } else { &text };
     let found = note.parse::<note::Note>().and_then(|note| note.text.parse());

@@ -54,7 +54,7 @@ pub(super) fn is_folder(path: &Path, is_needed: bool) -> Done<bool> {
 
 pub(super) fn custodian_key(path: &Path) -> Done<Identity> {
     const HINT: &str = "give the private key that `symbolon custodian new` wrote";
-    identity::read(path).map(|seed| Identity::from_seed(&seed)).map_err(|error| {
+    identity::read_any(path).map(|(_, seed)| Identity::from_seed(&seed)).map_err(|error| {
         let hint = error.hint.as_deref().filter(|_| error.is_exposed).unwrap_or(HINT);
         let other = || Error::new(ErrorCode::LocalFile, error.message.clone()).with_hint(hint);
         symbolon_client::keyfile::explain_form(path).unwrap_or_else(other).into()
@@ -87,7 +87,9 @@ impl BackupPin {
         assurance.check_pin(self.backup_pin).map_err(|refusal| {
             let error = Error::new(refusal.code, format!("{}: {}", path.display(), refusal.message));
             error
-                .with_hint("--backup-pin takes the pin that `symbolon cluster strict status` showed in that cluster")
+                .with_hint(
+                    "give --backup-pin with the pin that `symbolon cluster strict status` showed in that cluster",
+                )
                 .into()
         })
     }

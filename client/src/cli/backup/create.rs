@@ -60,6 +60,7 @@ pub(super) async fn create(context: &Context, args: Create) -> Done {
         None if error.code() == ErrorCode::TooLarge && !args.old_format => {
             error.with_hint("revoke leases or delete secrets; --old-format saves less, and says what it leaves out")
         }
+        None if args.old_format && client.trust().strictness().is_strict() => error.with_hint("leave --old-format out"),
         None => error,
     })?;
     out.write(&file.to_file())

@@ -6,10 +6,12 @@ mod shutting_out;
 
 use std::collections::BTreeSet;
 
+use symbolon_client::describe::compliance::inventory;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::state::view::Level;
 
 use super::json;
+use crate::cli::audit::report::broken_curve::BrokenCurve;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::names::counted;
 use crate::cli::common::out::{Done, Stop};
@@ -45,6 +47,10 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
         let required = production::checks(&client, key_limit).await;
         document.production = Some(json::Production::new(&required, &hosts::recommendations(&examined)));
     }
+    let strictness = client.trust().strictness();
+    if args.production {
+        document.broken_curve = inventory::read(&client).await.ok().map(|keys| BrokenCurve::new(&keys, strictness));
+    }
     let out = &context.out;
     if out.is_json() {
         out.json(&document)?;
@@ -53,9 +59,12 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
         out.line(&document.summary())?;
         document.production.iter().try_for_each(|production| out.line(&production.summary()))?;
     }
+    match &document.broken_curve {
+        Some(broken_curve) => broken_curve.lines().iter().for_each(|line| out.note(line)),
+        None if document.production.is_some() => out.note(broken_curve_summary(strictness)),
+        None => {}
+    }
     if args.production {
-        let summary = broken_curve_summary(client.trust().strictness());
-        out.note(&format!("{summary}; `symbolon report algorithms` goes through the keys"));
         out.note(NOT_CHECKED);
     }
     let is_complete = document.production.as_ref().is_some_and(|production| production.complete);

@@ -28,7 +28,7 @@ pub(crate) enum Command {
     Settings(settings::Args),
     /// Upgrade irreversibly to the next state version; every member must run a release that supports it
     Upgrade(Args),
-    /// Make the cluster strict, so that it outlasts 256-bit curves
+    /// Make the cluster strict, so that it outlasts 256-bit curves (preview)
     #[command(subcommand)]
     Strict(strict::Command),
     /// Set the cluster's time to this machine's clock

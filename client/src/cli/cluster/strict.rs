@@ -33,7 +33,7 @@ pub(crate) enum Command {
         #[arg(value_name = "FILE")]
         files: Vec<String>,
     },
-    /// Make the cluster strict; this cannot be undone, and needs the approvals of `member add`
+    /// Make the cluster strict (preview); this cannot be undone, and needs the approvals of `member add`
     Switch(Args),
 }
 
@@ -48,6 +48,9 @@ pub(crate) struct Args {
     /// Accept that all sessions and tokens end
     #[arg(long)]
     end_sessions: bool,
+    /// Accept that logins with ECDSA or EdDSA tokens stop working
+    #[arg(long)]
+    end_curve_logins: bool,
     /// How long to wait for every member to apply the switch
     #[arg(long, value_name = "TIME", default_value = "1m", value_parser = parse::duration)]
     wait: Duration,
@@ -72,8 +75,8 @@ fn step(blocker: &Blocker, membership: &Membership) -> String {
     };
     match blocker {
         Blocker::Identity { client, is_essential } => format!(
-            "create an identity with `symbolon identity new --strict`, then have {who} run `symbolon client set-identity {client} \
-             --public-key FILE.pub` and `symbolon cluster strict declare FILE.pub`{}",
+            "create an identity with `symbolon identity new --strict --file FILE`, then have {who} run `symbolon client \
+             set-identity {client} --public-key FILE.pub --overlap 1h` and `symbolon cluster strict declare FILE.pub`{}",
             lock_out(client, *is_essential)
         ),
         Blocker::Factor { client, is_essential, .. } => format!(
@@ -87,10 +90,14 @@ fn step(blocker: &Blocker, membership: &Membership) -> String {
         ),
         Blocker::Overlap(client) => format!(
             "wait for the end of the overlap; or, once nothing uses that identity, switch with --lock-out {client}, which \
-             ends only that one"
+             leaves its declared identity working"
         ),
         Blocker::Sessions(_) => "switch with --end-sessions, and have their users log in again".to_owned(),
         Blocker::Restore => "run `symbolon restore confirm`".to_owned(),
+        Blocker::Members => "wait; `symbolon member list` shows what it waits for".to_owned(),
+        Blocker::LoginRole(_) | Blocker::AuthMount { .. } => {
+            "check that its issuer signs with RSA, then switch with --end-curve-logins".to_owned()
+        }
     }
 }
 
@@ -220,11 +227,15 @@ async fn switch(context: &Context, args: Args) -> Done {
             nodes: nodes.clone(),
             locked_out: args.lock_out.into_iter().collect(),
             ends_sessions: args.end_sessions,
+            ends_curve_logins: args.end_curve_logins,
         };
         client.switch_to_strict(switch).await.map_err(|error| match error.code() {
             ErrorCode::WrongState => {
                 error.with_hint("`symbolon cluster strict status` lists everything, with the steps")
             }
+            ErrorCode::PermissionDenied if !client.members().administrators.values().any(|key| *key == client.identity()) => error.with_hint(
+                "use an administrator's current identity; if that is new, have its `symbolon client set-identity` run again",
+            ),
             _ => error,
         })?;
     }

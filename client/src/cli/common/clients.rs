@@ -62,7 +62,8 @@ impl GivenKey {
 
     /// A key that was parsed from these bytes.
     pub(crate) fn within(key: PublicKey, bytes: &[u8]) -> Self {
-        let opening = split_opening(&String::from_utf8_lossy(bytes)).1.and_then(|text| opening_of(text, &key));
+        let text = symbolon_files::text::decode(bytes).unwrap_or_default();
+        let opening = split_opening(&text).1.and_then(|text| opening_of(text, &key));
         Self { key, opening }
     }
 

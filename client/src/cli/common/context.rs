@@ -9,7 +9,7 @@ use symbolon_client::connection::{Connection, ConnectionArgs};
 use symbolon_client::encryption::EncryptionContext;
 use symbolon_client::profiles::Profiles;
 use symbolon_client::trust::Trust;
-use symbolon_client::{Client, Error, Name, UNCONFIRMED, UNJUSTIFIED, WAITING, load_genesis, roster};
+use symbolon_client::{Client, Error, Name, UNCONFIRMED, UNJUSTIFIED, UNPINNED, WAITING, load_genesis, roster};
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::evaluate::Label;
@@ -71,7 +71,7 @@ impl Reporter {
             self.note_once(&format!("preparing for ECDSA: {progress}"));
         } else if details.contains_key(WAITING) {
             self.note_once(&format!("still waiting: {message}; `symbolon status` shows which are missing"));
-        } else if details.contains_key(UNCONFIRMED) || details.contains_key(UNJUSTIFIED) {
+        } else if [UNCONFIRMED, UNJUSTIFIED, UNPINNED].iter().any(|mark| details.contains_key(*mark)) {
             self.out.warn(message);
         } else {
             self.out.warn(&format!("{code}: {message}; trying another node"));

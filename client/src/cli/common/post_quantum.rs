@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_client::settings::Setting;
-use symbolon_client::{Client, Error, KeyPurpose, Name, VerifiedKey};
+use symbolon_client::{Client, Error, KeyPurpose, KeySuite, Name, VerifiedKey};
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::internal::strict::Strictness;
 
@@ -106,5 +106,16 @@ pub(crate) const fn broken_curve_summary(strictness: Strictness) -> &'static str
         Strictness::Strict => {
             "whoever breaks 256-bit curves cannot change this cluster, since it is strict. Keys on a curve still fall"
         }
+    }
+}
+
+/// For a new key that is not on a curve, and so may be thought to outlast it.
+pub(crate) fn note_broken_curve(context: &Context, client: &Client, suite: KeySuite, is_post_quantum: bool) {
+    let outlasts_curve = is_post_quantum || matches!(suite, KeySuite::Rsa | KeySuite::Ed25519MlDsa65);
+    if outlasts_curve && !client.trust().strictness().is_strict() {
+        context.out.note(
+            "this cluster is not strict, so whoever breaks 256-bit curves can still use the key: see `symbolon cluster \
+             strict status`",
+        );
     }
 }

@@ -93,7 +93,7 @@ fn check_references(state: &AccessState, present: &AccessState) -> Checked<()> {
 
 pub(super) fn public_key(text: &str) -> Result<PublicKey, String> {
     if text.ends_with("_KEY") {
-        let hint = "put in the public key that `symbolon connect` or `symbolon identity show` printed";
+        let hint = "put in the public key that `symbolon connect` or `symbolon identity show --full` printed";
         return Err(format!("this is a placeholder: {hint}"));
     }
     let bytes = parse_public(text.as_bytes()).map_err(|error| error.to_string())?;

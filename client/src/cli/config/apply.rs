@@ -25,6 +25,7 @@ use crate::cli::common::enforcement::enforced;
 use crate::cli::common::holders::warn_if_fragile;
 use crate::cli::common::out::{Done, Stop, first_of};
 use crate::cli::common::parse::rfc3339;
+use crate::cli::common::post_quantum::note_broken_curve;
 use crate::cli::keys::generation;
 
 /// Between two looks for the report of a backup service.
@@ -300,8 +301,10 @@ async fn create(context: &Context, client: &Client, key: &NewKey) -> Done {
         };
         generation::with_progress(context, client, name, work).await?;
         generation::note_preview(context);
+        note_broken_curve(context, client, KeySuite::Rsa, false);
     } else {
-        creator.create_key_with(name, *kind, new, *options).await?;
+        let created = creator.create_key_with(name, *kind, new, *options).await?;
+        note_broken_curve(context, client, kind.suite(), created.key.is_post_quantum(created.version));
     }
     if earlier.is_some() {
         client.set_earlier_signing(name, *earlier).await?;

@@ -23,7 +23,7 @@ use crate::cli::common::holders::{self, warn_if_fragile};
 use crate::cli::common::names::node_names;
 use crate::cli::common::out::{Done, Stop, usage};
 use crate::cli::common::parse::{self, When, tag_map};
-use crate::cli::common::post_quantum::check_post_quantum;
+use crate::cli::common::post_quantum::{check_post_quantum, note_broken_curve};
 use crate::cli::common::{self, keys};
 
 /// Pause between two looks at a key that is being made.
@@ -263,5 +263,6 @@ pub(super) fn print_finished(context: &Context, client: &Client, created: &Finis
     let verb = if signs { "signs" } else { "works" };
     context.out.line(&format!("{verb} with any {threshold} of {}", holders.join(", ")))?;
     context.out.note(&format!("done in {milliseconds:.0} ms"));
+    note_broken_curve(context, client, view.id.suite(), made.post_quantum);
     Ok(())
 }

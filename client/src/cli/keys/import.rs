@@ -20,6 +20,7 @@ use crate::cli::common::holders::{self, Degraded};
 use crate::cli::common::keys::fingerprints;
 use crate::cli::common::names::node_names;
 use crate::cli::common::out::{Done, usage};
+use crate::cli::common::post_quantum::note_broken_curve;
 use crate::cli::common::{files, parse};
 
 #[derive(Debug, clap::Args)]
@@ -89,6 +90,7 @@ pub(super) async fn report(context: &Context, client: &Client, imported: &Import
         earlier::warn_of_automatic_rotation(context, client, &imported.key).await;
     }
     imported.key.suite().spec().preview.iter().for_each(|notice| out.note(notice));
+    note_broken_curve(context, client, imported.key.suite(), false);
     let source = if is_stdio(file) { "its source".to_owned() } else { show_path(file) };
     let before = match (imported.is_refreshed, is_backed_up) {
         (false, _) => "only after the refresh, and once you have decided on a backup",

@@ -16,6 +16,7 @@ use super::generation;
 use crate::cli::common::context::{Context, DEADLINE, KEY_DEADLINE};
 use crate::cli::common::names::versioned;
 use crate::cli::common::out::{Done, fail, usage};
+use crate::cli::common::post_quantum::note_broken_curve;
 use crate::cli::common::{files, parse};
 use crate::cli::signing::verify::{GivenKey, SIGNATURE_BYTES};
 
@@ -128,6 +129,7 @@ pub(super) async fn migrate(context: &Context, args: Migrate) -> Done {
         args.suite
     ));
     context.out.note(&format!("roles and policies that name `{old}` do not cover `{name}`: grant them again"));
+    note_broken_curve(context, &client, args.suite, false);
     Ok(())
 }
 

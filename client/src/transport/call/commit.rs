@@ -170,10 +170,8 @@ impl Client {
         let vouchers = read_vouchers(&reply.vouchers)?;
         // Links that do not continue the known chain are no sign of misbehaviour. The client then fetches the missing
         // ones, as it does for a reply without links.
-        if !reply.links.is_empty()
-            && self.trust().follow_vouched(read("list of links", &reply.links)?, &vouchers).is_ok_and(|taken| taken > 0)
-        {
-            self.update_links();
+        if !reply.links.is_empty() {
+            let _ = self.follow_links(read("list of links", &reply.links)?, &vouchers);
         }
         let key = match (name, reply.key) {
             (Some(name), Some(key)) => Some(check_reply(self.trust(), name, key)?),

@@ -284,7 +284,8 @@ impl Client {
 /// The error of a read without a majority. `too_few` are the labels of the only nodes that the client can connect to.
 fn give_up(failure: Refusal, too_few: Option<Vec<String>>) -> Refusal {
     let Some(labels) = too_few else { return failure };
-    let others = failure.details.get("nodes").map(|nodes| format!(": {nodes}")).unwrap_or_default();
+    let others = failure.details.get("nodes").map(Detail::to_string).filter(|nodes| !nodes.is_empty());
+    let others = others.map(|nodes| format!(": {nodes}")).unwrap_or_default();
     let message =
         format!("a majority of the voters is required, but only {} can be reached{others}", labels.join(", "));
     Refusal { code: ErrorCode::NoQuorum, message, ..failure }.with(UNCONFIRMED, Detail::List(labels))

@@ -7,13 +7,14 @@ use std::time::{Duration, Instant};
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::genesis::Member;
 use symbolon_protocol::id::{Name, NodeId};
+use symbolon_protocol::internal::strict::Vouchers;
 use symbolon_protocol::limits;
-use symbolon_protocol::membership::{Followed, Membership};
+use symbolon_protocol::membership::{Followed, Link as SignedLink, Membership};
 use symbolon_protocol::request::Action;
 use symbolon_protocol::state::view::{DepartedView, MembersView};
 use symbolon_rpc::v1;
 
-use crate::base::error::Error;
+use crate::base::error::{Error, UNPINNED};
 use crate::transport::client::Client;
 use crate::transport::link::Link;
 use crate::transport::link::rpc::ListMembers;
@@ -27,11 +28,29 @@ impl Client {
     /// Verifies and follows the membership changes in a reply. Also returns how many were new.
     pub(crate) fn take_members(&self, reply: &v1::ListMembersReply) -> Result<(MembersView, usize), Refusal> {
         let view: MembersView = read("list of members", &reply.view)?;
-        let taken = self.trust().follow_vouched(view.links.clone(), &read_vouchers(&reply.vouchers)?)?;
-        if taken > 0 {
-            self.update_links();
-        }
+        let taken = self.follow_links(view.links.clone(), &read_vouchers(&reply.vouchers)?)?;
         Ok((view, taken))
+    }
+
+    /// Verifies and follows links. Returns how many were new.
+    pub(super) fn follow_links(&self, links: Vec<SignedLink>, vouchers: &Vouchers) -> Result<usize, Refusal> {
+        let trust = self.trust();
+        let version = trust.membership().version;
+        let was_strict = trust.strictness().is_strict();
+        let taken = trust.follow_vouched(links, vouchers);
+        // The links before an invalid one are kept.
+        if trust.membership().version == version {
+            return taken;
+        }
+        self.update_links();
+        if !was_strict && let Some(pin) = trust.followed().pin() {
+            let message = format!(
+                "the cluster has switched to strictness, and shows the pin {pin}: if that is the one that `cluster strict \
+                 switch` printed, set SYMBOLON_STRICT_PIN"
+            );
+            self.report(&Refusal::new(ErrorCode::NotFresh, message).with(UNPINNED, Detail::Text(pin.to_string())));
+        }
+        taken
     }
 
     /// Fetches and follows all membership changes that one node knows. Returns how many were new.
@@ -66,19 +85,20 @@ impl Client {
     /// Catches up to the highest membership version that this machine has seen, if the saved chain was lost.
     pub(crate) async fn catch_up(&self) -> Result<(), Refusal> {
         let mut cause = String::new();
-        let mut is_contradicted = false;
-        for link in self.links().iter() {
+        let mut contradictions = 0;
+        let links = self.links();
+        for link in links.iter() {
             if self.trust().behind().is_none() {
                 return Ok(());
             }
             if let Err(refusal) = Box::pin(self.follow_at(link, PROBE_TIMEOUT)).await {
-                is_contradicted |= refusal.code == ErrorCode::BadCertificate;
+                contradictions += usize::from(refusal.code == ErrorCode::BadCertificate);
                 cause = format!("; {}: {}", link.name(self.trust()), refusal.message);
             }
         }
         let Some(seen) = self.trust().behind() else { return Ok(()) };
         let has_open_pin = self.trust().has_pin() && !self.trust().is_strict();
-        if has_open_pin && is_contradicted {
+        if has_open_pin && 2 * contradictions > links.len() {
             let message = format!(
                 "no node shows the switch that the given pin names: compare it with an administrator's `symbolon cluster \
                  strict status`{cause}"

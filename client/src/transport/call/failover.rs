@@ -312,7 +312,7 @@ impl<'a> Failover<'a> {
                 let labels = self.attempts.decisions().map(|(label, _)| label.as_str());
                 Some(if self.client.falls_back_to(labels) { refusal } else { self.attempts.give_up() })
             }
-            Round::Over(_) if self.switch == Switch::Suspected => {
+            Round::Over(_) if self.switch == Switch::Suspected && self.attempts.keep_deadline(Instant::now()) => {
                 self.switch = Switch::Irrelevant;
                 self.restart();
                 None

@@ -5,7 +5,7 @@ use rand_core::{OsRng, RngCore as _};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, RequestId};
 use symbolon_protocol::internal::config::ConfigCommand;
-use symbolon_protocol::internal::strict::OwnSignature;
+use symbolon_protocol::internal::strict::{OwnSignature, StrictCommand};
 use symbolon_protocol::request::{
     Action, AsCommand as _, BackupCommand, Command, MessageDigest, Path, Purpose, RequestBody, SignedRequest,
     VersionSelector,
@@ -183,6 +183,7 @@ impl Client {
             Command::Backup(BackupCommand::Register(_))
                 | Command::Config(ConfigCommand::Upload(_))
                 | Command::Approval(_)
+                | Command::Strict(StrictCommand::Declare(_))
         );
         let call = v1::Call { vouchers: vouchers.to_field().into(), ..to_call(signed) };
         Ok(Prepared { call, unvouched: Vec::new(), id, name, new_key, proposal: Some(proposal), change, is_auxiliary })

@@ -200,6 +200,17 @@ impl Attempts {
         *self = Self { changes_state, in_doubt, ..Self::new(now, deadline, nodes, membership) };
     }
 
+    /// Shortens the deadline to the time that is left, so that a restart does not extend the call. Returns whether any
+    /// is left.
+    pub(crate) fn keep_deadline(&mut self, now: Instant) -> bool {
+        let left = self.deadline.saturating_sub(now.saturating_duration_since(self.started));
+        let has_time = left >= ATTEMPT;
+        if has_time {
+            self.deadline = left;
+        }
+        has_time
+    }
+
     /// Notes that more nodes are asked from now on.
     pub(crate) fn add_nodes(&mut self, count: usize) {
         self.nodes += count;

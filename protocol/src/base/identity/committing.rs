@@ -12,10 +12,10 @@ use zeroize::Zeroizing;
 
 use super::kinds::{Protection, protection_of};
 use super::ml_dsa::{KEY_BYTES, MlDsaKey};
-use super::{Identity, PublicKey, Secret, Signature, tagged_preimage};
+use super::{Identity, PublicKey, Secret, Signature, tagged_hash, tagged_preimage};
 use crate::base::id::ClusterId;
-use crate::base::memo::lock;
-use crate::base::wire::Writer;
+use crate::base::memo::{Memo, lock};
+use crate::base::wire::{Writer, encode};
 
 /// How many of its latest signatures an identity can still vouch for.
 const REMEMBERED: usize = 4_096;
@@ -58,7 +58,10 @@ impl Opening {
     /// Whether `identity` is the commitment to these keys.
     #[must_use]
     pub fn opens(&self, identity: &PublicKey) -> bool {
-        self.commitment() == Some(*identity)
+        /// Openings that were checked lately. Every voucher of an identity has the same.
+        static CHECKED: Memo<PublicKey, 1_024> = Memo::new();
+        let id = tagged_hash("symbolon/identity/opening/v1", &encode(self));
+        CHECKED.get_or_compute(id.as_bytes(), || self.commitment()) == Some(*identity)
     }
 }
 
@@ -247,5 +250,27 @@ impl CommittingKey {
 
     fn own(&self, signature: Signature) -> OwnSignature {
         OwnSignature { signer: self.public(), signature }
+    }
+}
+
+#[cfg(test)]
+#[expect(clippy::indexing_slicing, reason = "tests")]
+mod tests {
+    mod constant_time {
+        use super::super::*;
+        use crate::crypto::secrecy::testing::{secret, sent, without_leaks};
+
+        #[test]
+        fn a_committing_identity_is_derived_and_signs() {
+            without_leaks(|| {
+                // ML-DSA samples by rejection, and is left out.
+                let key = CommittingKey::expand(&secret([1; 32]), |_| MlDsaKey::deterministic(&[2; 32]));
+                let signature = sent(key.sign_raw(b"message").as_bytes());
+                let public = sent(key.public().as_bytes());
+                assert!(
+                    PublicKey(public.as_chunks().0[0]).verifies_raw(b"message", &Signature(signature.as_chunks().0[0]))
+                );
+            });
+        }
     }
 }

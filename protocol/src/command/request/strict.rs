@@ -117,12 +117,13 @@ impl Area for StrictCommand {
     }
 }
 
-fn describe_switch(Switch { nodes, locked_out, ends_sessions }: &Switch) -> String {
+fn describe_switch(Switch { nodes, locked_out, ends_sessions, ends_curve_logins }: &Switch) -> String {
     let mut parts = vec!["cannot be undone".to_owned()];
     parts.extend(nodes.iter().map(|(node, key)| format!("node {node} vouches with {}", key.commitment())));
     if !locked_out.is_empty() {
         parts.push(format!("locks out {}", Vec::from_iter(locked_out.iter().map(Name::as_str)).join(", ")));
     }
     parts.extend(ends_sessions.then(|| "ends every session".to_owned()));
+    parts.extend(ends_curve_logins.then(|| "ends logins that are signed on a curve".to_owned()));
     parts.join("; ")
 }

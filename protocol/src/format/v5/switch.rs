@@ -59,7 +59,7 @@ impl FromStr for NodeKey {
 }
 
 /// The request to make a cluster strict.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Switch {
     /// The key of every member.
     pub nodes: BTreeMap<NodeId, NodeKey>,
@@ -67,8 +67,10 @@ pub struct Switch {
     pub locked_out: BTreeSet<Name>,
     /// Whether open sessions may end.
     pub ends_sessions: bool,
+    /// Whether logins with tokens that are signed on a curve may stop working.
+    pub ends_curve_logins: bool,
 }
-crate::wire_struct!(Switch { nodes, locked_out, ends_sessions });
+crate::wire_struct!(Switch { nodes, locked_out, ends_sessions, ends_curve_logins });
 
 impl Switch {
     /// Whose vouchers count after the switch.

@@ -2,8 +2,9 @@
 
 mod attacker;
 mod attacks;
+mod offers;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use symbolon_protocol::genesis::MemberRole;
@@ -88,7 +89,7 @@ pub(super) async fn play_switch(seed: u64) -> Result<String, String> {
     for node in cluster.members() {
         nodes.insert(node, NodeKey::of(&cluster.identity(node)?, &cluster.genesis.cluster_id()));
     }
-    let switch = StrictCommand::Switch(Switch { nodes, locked_out: BTreeSet::new(), ends_sessions: false });
+    let switch = StrictCommand::Switch(Switch { nodes, ..Switch::default() });
     let absent = chance.pick(&cluster.members())?;
     let remains = cluster.take_down(absent).await?;
     client.change_by(chance.pick(&cluster.running())?, "switch", || client.command(switch.clone().into())).await?;
@@ -115,12 +116,15 @@ fn is_strict(cluster: &Cluster) -> Result<bool, String> {
     Ok(cluster.running().into_iter().all(|node| cluster.core(node).is_ok_and(|core| core.is_strict())))
 }
 
-/// Tries each attack in a new cluster, with each kind of false voucher if the cluster is strict.
+/// Tries each attack in a new cluster, with each kind of false voucher if the cluster is strict. The key is 2-of-3
+/// and 3-of-5 in turn, beginning as the seed says.
 pub(super) async fn play_attacks(seed: u64, strictness: Strictness) -> Result<String, String> {
     let mut reports = Vec::new();
     for (number, attack) in (0..).zip(ATTACKS) {
-        let world = start(derive_number(seed, "attack", &[number]), strictness).await?;
-        let world = world.create_release_key(THRESHOLD).await?;
+        let (voters, threshold) = if (seed ^ number).is_multiple_of(2) { (3, 2) } else { (5, 3) };
+        let seed = derive_number(seed, "attack", &[number]);
+        let world = World::found_with(seed, Shape::of(voters), Regime::Always(strictness))?;
+        let world = world.start().await?.create_release_key(threshold).await?;
         judge(&world, attack).await?;
         reports.push(world.cluster.trace.hash());
         world.cluster.crash_all(&world.cluster.running()).await?;
@@ -151,17 +155,17 @@ pub(super) async fn play_rsa(seed: u64) -> Result<String, String> {
     Ok(reports.join("\n"))
 }
 
-/// Fails unless an attack by the leader does harm exactly where the cluster is not strict.
+/// Fails unless an attack by the leader does harm exactly where the cluster is not strict, or its vouchers are valid.
 async fn judge(world: &Keyed, attack: Attack) -> Result<(), String> {
     let cluster = &world.cluster;
     cluster.network.lose(0);
-    let (backings, expected) = match cluster.strictness {
-        Strictness::Off => (&[Backing::None][..], Harm::Done),
-        Strictness::Strict => (&Backing::ALL[..], Harm::None),
+    let (harmless, harmful) = match cluster.strictness {
+        Strictness::Off => (&[][..], Backing::None),
+        Strictness::Strict => (&Backing::FORGED[..], Backing::Stolen),
     };
-    for backing in backings {
+    for (backing, expected) in harmless.iter().map(|backing| (*backing, Harm::None)).chain([(harmful, Harm::Done)]) {
         cluster.until("the cluster to be well", Cluster::is_well).await?;
-        let attacker = Attacker::new(world, cluster.leader()?, *backing)?;
+        let attacker = Attacker::new(world, cluster.leader()?, backing)?;
         let harm = attack.mount(world, attacker).await.map_err(|why| format!("{attack:?}, {backing:?}: {why}"))?;
         if harm != expected {
             return Err(format!("the attack {attack:?} with the vouchers {backing:?} ended in {harm:?}"));

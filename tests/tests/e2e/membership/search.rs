@@ -10,7 +10,7 @@ use symbolon_client::encryption::EncryptOptions;
 use symbolon_client::secrets::SecretPath;
 use symbolon_client::{Client, Name};
 use symbolon_protocol::identity::Identity;
-use symbolon_tests::{Cluster, PATIENCE, Random, Shell, now_ms, wait_until};
+use symbolon_tests::{Cluster, PATIENCE, Random, Shell, now_ms, strictness, wait_until};
 use tokio::runtime::Runtime;
 
 use super::{Newcomer, member, wait_member};
@@ -52,7 +52,7 @@ struct Scene {
 }
 
 fn identity(user: usize) -> Identity {
-    Identity::from_seed(&[u8::try_from(user).unwrap() + 1; 32])
+    strictness().identity(&[u8::try_from(user).unwrap() + 1; 32])
 }
 
 fn name(text: &str) -> Name {

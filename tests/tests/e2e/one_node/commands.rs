@@ -19,7 +19,7 @@ use symbolon_protocol::internal::delegation::{Delegation, DelegationCommand, Rec
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{Command, RequestBody};
 use symbolon_tests::liar::{Conduct, OUTCOMES};
-use symbolon_tests::{Random, Shell, workspace};
+use symbolon_tests::{Random, Shell, strictness, workspace};
 use tokio::runtime::Runtime;
 
 use super::{Scale, Scene, Seat};
@@ -85,7 +85,7 @@ async fn connect(scene: &Scene, identity: Identity, endpoints: Vec<String>) -> (
 
 /// The cluster knows no such client, so the truth about each change is that it was not made.
 async fn swallow_changes(scene: &Scene, scale: Scale, random: &mut Random) {
-    let (stranger, _) = connect(scene, Identity::from_seed(&[7; 32]), scene.endpoints()).await;
+    let (stranger, _) = connect(scene, strictness().identity(&[7; 32]), scene.endpoints()).await;
     let mut changes = changes();
     changes.retain(|name, _| !name.starts_with(PLANNED_USE));
     let drawn = BTreeMap::from_iter(changes.keys().map(|name| (*name, random.below(OUTCOMES as u64))));

@@ -130,6 +130,8 @@ fn a_folder_is_restored_with_its_history_and_nothing_in_it_can_be_forged() {
     sh.fails(4, "needs 2 dealers", "symbolon restore apply both");
     sh.ok(&format!("symbolon restore apply alice.handover carol.handover --history history; {IS_RESTORED}"));
     assert_eq!(sh.ok("symbolon secret get later").text(), "later");
+    // A strict cluster refuses an operator's key without its opening.
+    sh.run("symbolon restore status").prints("client add op --public-key FILE.pub --role operator");
 }
 
 /// Writes the handover `both`, in which Alice also deals Bob's shares, as she could after breaking the curve.
@@ -231,4 +233,5 @@ fn a_backup_without_vouchers_enters_a_strict_cluster_only_by_its_digest() {
     let apply = "symbolon restore apply alice.handover bob.handover --state-digest";
     sh.fails(6, cause, &format!("{apply} {}", "ab".repeat(32)));
     sh.ok(&format!("{apply} {digest}; {IS_RESTORED}")).says("a handover has no vouchers");
+    sh.run("symbolon restore status").prints("rotate the `encrypt` and `derive` keys").prints("custodian set");
 }

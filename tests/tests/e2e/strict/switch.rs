@@ -2,6 +2,7 @@
 
 use nix::sys::signal::{Signal, kill};
 use symbolon_protocol::internal::strict::Strictness;
+use symbolon_tests::liar::{Liar, Lies};
 use symbolon_tests::{Cluster, PATIENCE, Shell, wait_until};
 
 use super::attacks::check_attacks;
@@ -46,7 +47,8 @@ fn the_switch_locks_nobody_out_unasked_and_then_withstands_the_attacks() {
     cluster.release_key(2);
     sh.ok("symbolon identity new --file app; symbolon client add app --public-key app.pub --role signer --key '*'
            symbolon key create classic --purpose encrypt; echo text >plain; symbolon encrypt classic plain --out sealed
-           symbolon key create hybrid --suite ed25519-mldsa65");
+           symbolon key create hybrid --suite ed25519-mldsa65")
+        .says("whoever breaks 256-bit curves can still use the key");
     let_ann_approve(&sh, &["add member"]);
     sh.ok("symbolon cluster strict status")
         .prints("client `admin` is not known")
@@ -116,7 +118,15 @@ fn a_node_that_was_down_follows_and_newcomers_need_the_pin() {
     let fresh =
         |pin: &str| format!("XDG_STATE_HOME=$(mktemp -d -p .) symbolon --strict-pin {pin} key list --timeout 3");
     assert_ne!(sh.run(&fresh(&wrong)).says("no node shows the switch that the given pin names").code, 0);
-    sh.ok(&fresh(&pin)).prints("release");
+    assert_eq!(sh.ok(&fresh(&pin)).prints("release").stderr, "");
+    let warning = format!("shows the pin {pin}");
+    sh.ok("XDG_STATE_HOME=$PWD/unpinned symbolon key list").says(&warning);
+    // An invalid link after the switch does not hide that the client has followed it.
+    let address = cluster.free_address();
+    let liar = Liar::start_at(&address, cluster.genesis(), &cluster.identity(3), &cluster.endpoint(3));
+    liar.tell(Lies { members: Some(|view| view.links.last_mut().unwrap().heads.clear()), ..Lies::default() });
+    sh.run(&format!("XDG_STATE_HOME=$PWD/misled symbolon --endpoints {address} member list --timeout 3"))
+        .says(&warning);
     sh.ok(&format!(
         "symbolon profile add pinned --strict-pin {pin}; grep -rq {pin} ${{XDG_CONFIG_HOME:-$HOME/.config}}"
     ));
@@ -126,6 +136,8 @@ fn a_node_that_was_down_follows_and_newcomers_need_the_pin() {
         cluster.endpoint(1)
     );
     sh.fails(2, "give its pin with --strict-pin", &connect);
+    sh.fails(2, "with another pin", &format!("{connect} --strict-pin {wrong}"));
+    assert!(!sh.path("service/identity").exists());
     sh.ok(&format!(
         "{connect} --strict-pin {pin}; {connect}; grep -q {pin} service/connection.env; grep -q opening service/identity.pub"
     ));
@@ -137,6 +149,9 @@ fn a_pin_keeps_a_client_from_a_cluster_that_shows_no_switch() {
     let sh = Shell::new(cluster.cli());
     let pinned = format!("symbolon --strict-pin 1-{} key list --timeout 3", "ab".repeat(32));
     assert_ne!(sh.run(&pinned).says("the given pin names membership version 1").code, 0);
+    let connect = format!("symbolon connect {} --cluster {}", cluster.endpoint(1), cluster.genesis().cluster_id());
+    let options = format!("--dir service --name service --strict-pin 1-{}", "ab".repeat(32));
+    sh.fails(2, "shows no switch", &format!("unset SYMBOLON_IDENTITY; {connect} {options}"));
     sh.ok("symbolon identity new --file op; symbolon client add op --public-key op.pub --role operator");
     assert_ne!(sh.run(&format!("XDG_STATE_HOME=$PWD/fresh {pinned}")).says("do not have the given pin").code, 0);
 }
@@ -146,9 +161,20 @@ fn a_running_backup_service_follows_the_switch_and_a_restore_needs_the_pin() {
     let old = Cluster::start(3);
     let sh = with_backups(&old, "");
     let early = sh.ok(&format!("{ONCE} -o json")).json()["index"].clone();
-    sh.ok(&renew("job", "job"));
+    let serve = || sh.spawn("exec symbolon --identity job backup run --dir folder 2>>service.log");
+    let is_written = || sh.run("symbolon backup status --check").code == 0;
+    let rotate_and_wait = |what| {
+        sh.ok("symbolon key rotate data");
+        wait_until(what, PATIENCE, is_written);
+    };
+    let service = serve();
+    rotate_and_wait("the service has a session");
+    sh.ok(&renew("job", "job").replace(".new.pub\n", ".new.pub --overlap 1h\n"));
+    rotate_and_wait("the service has written with its former identity");
+    drop(service);
+    sh.ok(&format!("rm job.new*; {}", renew("job", "job")));
     prepare(&old, &sh);
-    let service = sh.spawn("exec symbolon --identity job backup run --dir folder 2>>service.log");
+    let service = serve();
     sh.fails(5, "custodian `alice` is not known", "symbolon cluster strict switch keys");
     sh.ok("for name in alice bob carol; do symbolon custodian new $name --strict --existing --key $name.key --out $name.new; done
            symbolon custodian set --threshold 2 {alice,bob,carol}.new");
@@ -158,7 +184,6 @@ fn a_running_backup_service_follows_the_switch_and_a_restore_needs_the_pin() {
         status(&sh)["blockers"] == serde_json::json!([])
     };
     wait_until("the new custodians are in force", PATIENCE, is_ready);
-    let is_written = || sh.run("symbolon backup status --check").code == 0;
     wait_until("the key is dealt to them", PATIENCE, is_written);
     kill(service.pid(), Signal::SIGSTOP).unwrap();
     sh.ok("symbolon cluster strict switch keys");

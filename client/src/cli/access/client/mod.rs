@@ -154,12 +154,17 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
 }
 
 async fn add(context: &Context, Add { name, public_key: given, roles, tenant }: Add) -> Done {
+    let is_file = !symbolon_files::public_key::is_inline(&given);
     let given = GivenKey::read(&given)?;
     let key = given.key;
     let assignments = roles.assignments()?;
     let client = context.client(if tenant.is_some() { BARRIER_DEADLINE } else { DEADLINE }).await?;
     if assignments.iter().any(Assignment::is_cluster_wide) {
         given.check_committing(&client)?;
+    } else if is_file && given.check_committing(&client).is_err() {
+        context
+            .out
+            .warn("this cluster is strict, and the file shows no ML-DSA key: an identity without one cannot act here");
     }
     let registering = register(context, &client, (name, key), &assignments, tenant);
     tokio::join!(warn_if_removed(context, &client, key), registering).1
@@ -256,10 +261,12 @@ async fn set_identity(context: &Context, name: &Name, given: &GivenKey, overlap:
     given.check_committing(&client)?;
     warn_if_removed(context, &client, key).await;
     // Not everybody who may change a client may list them, but only an administrator changes another.
-    let listed = match all(&client).await {
-        Err(Stop::Error(error)) if error.code() == ErrorCode::PermissionDenied => None,
-        listed => listed?.into_iter().find(|known| known.name == *name),
+    let clients = match all(&client).await {
+        Err(Stop::Error(error)) if error.code() == ErrorCode::PermissionDenied => Vec::new(),
+        clients => clients?,
     };
+    let is_own_identity_current = clients.iter().any(|known| known.key == client.identity());
+    let listed = clients.into_iter().find(|known| known.name == *name);
     // An earlier run may have stopped halfway, or at an approval.
     let is_resumed = listed.as_ref().is_some_and(|known| known.key == key);
     let membership_signer = listed.filter(|known| known.grants.iter().any(|grant| grant.role.is_steward()));
@@ -269,6 +276,11 @@ async fn set_identity(context: &Context, name: &Name, given: &GivenKey, overlap:
             ErrorCode::PermissionDenied,
             format!("`{name}` is an administrator or operator, and its roles cannot be read"),
         );
+    }
+    if membership_signer.is_some() && !is_resumed && !is_own_identity_current {
+        let message = "only your current identity can change that of an administrator or operator";
+        let hint = "nothing was changed; run this command with your new identity";
+        return Err(Error::new(ErrorCode::PermissionDenied, message).with_hint(hint).into());
     }
     let move_seats = async || {
         let Some(membership_signer) = membership_signer.clone() else { return Ok(()) };

@@ -8,6 +8,7 @@ use symbolon_protocol::internal::strict::Strictness;
 use super::algorithms::group;
 use super::document::Document;
 use super::exposure::Algorithm;
+use crate::cli::common::out::first_of;
 use crate::cli::common::post_quantum::broken_curve_summary;
 
 /// What the attacker can do with a key, worst first.
@@ -33,34 +34,60 @@ impl Harm {
     const fn words(self) -> &'static str {
         match self {
             Self::ComputesKey => "The attacker computes these keys from public values",
-            Self::ControlsKey => "The attacker uses these keys as an administrator, and can move them to its own nodes",
+            Self::ControlsKey => {
+                "The attacker uses these keys as an administrator, and can take those that are not hybrid"
+            }
             Self::NeedsOneHolder => "The attacker also needs one node that holds these keys, or once did",
             Self::None => "The attacker cannot sign with these keys",
         }
     }
+
+    const fn next_step(self) -> Option<&'static str> {
+        match self {
+            Self::ComputesKey => Some("replace those that the plan of `symbolon report algorithms` has a step for"),
+            Self::ControlsKey => Some("run `symbolon cluster strict status`, and take its steps"),
+            Self::NeedsOneHolder => Some("rotate them whenever a holder is lost"),
+            Self::None => None,
+        }
+    }
 }
 
-#[derive(Serialize)]
+#[derive(Debug, Serialize)]
 struct Affected {
     harm: Harm,
+    next_step: Option<&'static str>,
     keys: Vec<String>,
 }
 
-#[derive(Serialize)]
-pub(super) struct BrokenCurve {
+#[derive(Debug, Serialize)]
+pub(crate) struct BrokenCurve {
     strict: bool,
     keys: Vec<Affected>,
 }
 
 impl BrokenCurve {
-    pub(super) fn new(keys: &[Key], strictness: Strictness) -> Self {
-        let affected = group(keys, |key| Some(Harm::of(key, strictness))).map(|(harm, keys)| Affected { harm, keys });
+    pub(crate) fn new(keys: &[Key], strictness: Strictness) -> Self {
+        let by_harm = group(keys, |key| Some(Harm::of(key, strictness)));
+        let affected = by_harm.map(|(harm, keys)| Affected { harm, next_step: harm.next_step(), keys });
         Self { strict: strictness.is_strict(), keys: affected.collect() }
     }
 
     pub(super) fn write(&self, document: &mut Document) {
         document.heading("If 256-bit curves are broken");
         document.text(&format!("Today, {}.", broken_curve_summary(Strictness::from_flag(self.strict))));
-        self.keys.iter().for_each(|affected| document.names(affected.harm.words(), &affected.keys));
+        for Affected { harm, next_step, keys } in &self.keys {
+            document.names(harm.words(), keys);
+            next_step.iter().for_each(|step| document.text(&format!("Next, {step}.")));
+        }
+    }
+
+    /// The same in a few lines.
+    pub(crate) fn lines(&self) -> Vec<String> {
+        let line = |Affected { harm, next_step, keys }: &Affected| {
+            let step = next_step.map(|step| format!("; {step}")).unwrap_or_default();
+            format!("  {}: {}{step}", harm.words(), first_of(keys.iter()))
+        };
+        let summary = broken_curve_summary(Strictness::from_flag(self.strict)).to_owned();
+        std::iter::once(summary).chain(self.keys.iter().map(line)).collect()
     }
 }

@@ -1,7 +1,7 @@
 //! `symbolon report`: documents about the live cluster (`docs/operating/reports.md`).
 
 mod algorithms;
-mod broken_curve;
+pub(crate) mod broken_curve;
 mod cbom;
 mod compliance;
 mod cost;

@@ -105,7 +105,7 @@ fn administrators(count: usize) -> Verdict {
         2.. => done(format!("{count} administrators")),
         _ => open(
             "there is one administrator: if that identity is lost, so is control of the cluster",
-            "run `symbolon client add NAME --public-key KEY --role admin`",
+            "run `symbolon client add NAME --public-key FILE.pub --role admin`",
         ),
     }
 }
@@ -114,7 +114,7 @@ fn operators(count: usize) -> Verdict {
     match count {
         0 => open(
             "there is no operator, so only an administrator can replace a node",
-            "run `symbolon client add NAME --public-key KEY --role operator`",
+            "run `symbolon client add NAME --public-key FILE.pub --role operator`",
         ),
         _ => done("an operator can replace nodes"),
     }
@@ -160,7 +160,7 @@ fn backup_service(backlog: Option<Backlog>, now_ms: u64) -> Verdict {
     let Some(backlog) = backlog else {
         return open(
             "no backup service has run",
-            "run `symbolon client add NAME --public-key KEY --role backup`, and as that client \
+            "run `symbolon client add NAME --public-key FILE.pub --role backup`, and as that client \
              `symbolon backup run --dir FOLDER`",
         );
     };

@@ -4,6 +4,7 @@ use serde::Serialize;
 use symbolon_client::Examination;
 use symbolon_protocol::state::view::{Check, Level};
 
+use crate::cli::audit::report::broken_curve::BrokenCurve;
 use crate::cli::common::json::NodeError;
 use crate::cli::common::names::counted;
 
@@ -21,6 +22,9 @@ pub(crate) struct Doctor {
     /// Absent if something failed, unless `--production` is given.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) production: Option<Production>,
+    /// Only with `--production`. It names the keys that the client may see.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) broken_curve: Option<BrokenCurve>,
 }
 
 /// The steps that a production cluster needs.
@@ -64,6 +68,7 @@ impl Doctor {
             warnings: count(Level::Warning),
             nodes: examined.iter().map(NodeExamined::new).collect(),
             production: None,
+            broken_curve: None,
         }
     }
     pub(crate) fn is_healthy(&self) -> bool {

@@ -110,7 +110,9 @@ impl WrappingArgs {
             (Some(path), _) => {
                 let inline = path.to_str().filter(|text| text.starts_with("age1") && !path.exists());
                 let bytes = inline.map_or_else(|| files::read_small(path), |text| Ok(text.into()))?;
-                if recipient::is_public(path) && hex::decode(bytes.trim_ascii()).is_ok_and(|key| key.len() == 32) {
+                let text = symbolon_files::text::decode(&bytes).unwrap_or_default();
+                let (key, _) = symbolon_files::public_key::split_opening(&text);
+                if recipient::is_public(path) && hex::decode(key).is_ok_and(|key| key.len() == 32) {
                     let message = format!("{} looks like a client's identity, which only signs", path.display());
                     return usage(message, "have the receiver run `symbolon datakey keygen`");
                 }

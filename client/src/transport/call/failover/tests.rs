@@ -135,7 +135,6 @@ impl Symbolon for Node {
             time_ms: now_ms(),
             release: String::new(),
             state_version: self.script.state_version,
-            strict: false,
         }))
     }
     async fn show_genesis(&self, _: Request<GenesisRequest>) -> Answer<GenesisReply> {

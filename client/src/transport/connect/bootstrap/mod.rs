@@ -14,6 +14,7 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::ClusterId;
 use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::internal::strict::Pin;
 use symbolon_protocol::limits;
 use symbolon_protocol::wire::decode;
 use symbolon_rpc::bootstrap::genesis_proof;
@@ -54,8 +55,8 @@ pub struct Bootstrap {
     genesis: Genesis,
     /// The endpoints to save; empty if the addresses in the genesis file suffice.
     endpoints: Vec<String>,
-    /// Whether the node says that the cluster is strict, which its genesis does not show after a switch.
-    claims_strictness: bool,
+    /// The pin that the node shows, if the cluster has switched to strictness. It only serves to find a mistyped one.
+    claimed_pin: Option<Pin>,
 }
 
 impl Bootstrap {
@@ -104,7 +105,11 @@ impl Bootstrap {
                 format!("its answer is not the genesis file of cluster {cluster}"),
             )
         })?;
-        Ok(Self { endpoints: endpoints(&genesis, link.address(), node), genesis, claims_strictness: hello.strict })
+        Ok(Self {
+            endpoints: endpoints(&genesis, link.address(), node),
+            genesis,
+            claimed_pin: reply.switch_pin.parse().ok(),
+        })
     }
 
     /// The cluster's genesis file.

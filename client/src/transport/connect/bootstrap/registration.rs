@@ -7,12 +7,9 @@ use std::str::FromStr;
 use symbolon_files::escape::shell;
 use symbolon_protocol::id::Name;
 use symbolon_protocol::identity::PublicKey;
-use symbolon_protocol::internal::strict::CommittingKey;
 use symbolon_protocol::request::{DataGrant, DataRole, Grant, Role};
-use symbolon_protocol::wire::encode;
 
 use super::Saved;
-use crate::base::keyfile;
 
 /// The roles of `client add` that do not correspond to a single grant.
 const COMPOSITE_ROLES: [&str; 2] = ["backup", "broker"];
@@ -96,14 +93,14 @@ impl Registration {
         Self { name, public_key, roles, proved_key: None }
     }
 
-    /// The registration of a saved identity. A strict cluster takes an administrator or operator only with its opening.
+    /// The registration of a saved identity. A strict cluster gives a role for the whole cluster only to a key that comes
+    /// with its opening.
     #[doc(hidden)]
     #[must_use]
     pub fn of_saved(name: Name, saved: &Saved, roles: Vec<RequestedRole>) -> Self {
-        let is_steward = |role: &RequestedRole| [Role::Admin, Role::Operator].iter().any(|one| one.name() == role.name);
-        let identity = keyfile::load(&saved.identity).ok().filter(|_| roles.iter().any(is_steward));
-        let opening = identity.as_ref().and_then(CommittingKey::of).map(|key| hex::encode(encode(key.opening())));
-        let proved_key = opening.map(|opening| format!("{} opening {opening}", saved.public_key));
+        let is_cluster_wide = |role: &RequestedRole| matches!(role.name.as_str(), "admin" | "operator" | "backup");
+        let needs_opening = roles.is_empty() || roles.iter().any(is_cluster_wide);
+        let proved_key = needs_opening.then(|| saved.public_lines.join(" "));
         Self { proved_key, ..Self::new(name, saved.public_key, roles) }
     }
 

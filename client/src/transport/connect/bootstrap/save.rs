@@ -44,6 +44,8 @@ pub struct Saved {
     pub public_key: PublicKey,
     /// Whether this call created the identity.
     pub is_new: bool,
+    /// The lines of the identity's public key file.
+    pub(super) public_lines: Vec<String>,
 }
 
 /// A warning if `given` has options that [`Bootstrap::save_service`] does not use.
@@ -159,17 +161,25 @@ impl Bootstrap {
     /// The pin that a cluster which has switched needs, and that no other has.
     fn pin_of(&self, given: Option<&str>) -> Result<Option<Pin>, Error> {
         let invalid = |message: String| {
-            let hint = "an administrator's `symbolon cluster strict status` shows whether the cluster has a pin";
+            let hint = "an administrator's `symbolon cluster strict status` shows the cluster's pin, if it has one";
             Error::new(ErrorCode::InvalidArgument, message).with_hint(hint)
         };
         match (given, Strictness::of(&self.genesis)) {
             (Some(pin), Strictness::Off) => {
-                pin.parse().map(Some).map_err(|error| invalid(format!("--strict-pin: {error}")))
+                let pin = pin.parse().map_err(|error| invalid(format!("--strict-pin: {error}")))?;
+                match self.claimed_pin {
+                    Some(claimed) if claimed == pin => Ok(Some(pin)),
+                    Some(_) => Err(invalid("this node shows a switch to strictness with another pin".to_owned())),
+                    None => Err(invalid(
+                        "this node shows no switch to strictness: check the pin, or connect through another node"
+                            .to_owned(),
+                    )),
+                }
             }
             (Some(_), Strictness::Strict) => Err(invalid(format!(
                 "this cluster was created strict, and has no pin: remove {STRICT_PIN} from the environment, the profile or {ENVIRONMENT_FILE}"
             ))),
-            (None, Strictness::Off) if self.claims_strictness => {
+            (None, Strictness::Off) if self.claimed_pin.is_some() => {
                 Err(invalid("this cluster has switched to strictness: give its pin with --strict-pin".to_owned()))
             }
             (None, _) => Ok(None),
@@ -185,11 +195,11 @@ impl Bootstrap {
             return Err(Error::new(ErrorCode::AlreadyExists, message).with_hint(hint));
         }
         let is_new = identity.symlink_metadata().is_err();
-        let public_key = if is_new {
+        let own = if is_new {
             let new = strictness.generate(&mut OsRng);
             let hint = "check that you may write there, and remove a .pub file whose identity is gone";
             keyfile::create(&identity, &new).map_err(|error| error.with_hint(hint))?;
-            new.public()
+            new
         } else {
             let existing = keyfile::load(&identity)?;
             if strictness.is_strict() && !Strictness::of_identity(&existing).is_strict() {
@@ -197,14 +207,14 @@ impl Bootstrap {
                 let hint = "choose another directory, or move that file and its .pub file away";
                 return Err(Error::new(ErrorCode::InvalidArgument, message).with_hint(hint));
             }
-            existing.public()
+            existing
         };
         if !has_genesis {
             let directory = DirBuilder::new().recursive(true).mode(0o700).create(genesis.with_file_name(""));
             let written = directory.and_then(|()| create_new(&genesis, PUBLIC, self.genesis.to_file().as_bytes()));
             written.map_err(|error| Error::file("create", &genesis, &error))?;
         }
-        Ok(Saved { genesis, identity, public_key, is_new })
+        Ok(Saved { genesis, identity, public_key: own.public(), is_new, public_lines: keyfile::public_lines(&own) })
     }
 }
 

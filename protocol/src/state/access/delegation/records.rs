@@ -114,7 +114,7 @@ fn below(tables: &impl Tables, prefix: &[u8]) -> Result<Vec<Stored>, StoreFault>
     rows(tables, prefix).map(|row| Ok(decode(&row?.1)?)).collect()
 }
 
-pub(super) fn collection(tables: &impl Tables, owner: &Name, which: &Collection) -> Result<Vec<Stored>, StoreFault> {
+pub(crate) fn collection(tables: &impl Tables, owner: &Name, which: &Collection) -> Result<Vec<Stored>, StoreFault> {
     below(tables, &prefix(owner, which))
 }
 

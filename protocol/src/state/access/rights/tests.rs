@@ -47,7 +47,7 @@ pub(crate) fn commands() -> Vec<Command> {
     let accompanying = [justify, ApprovalCommand::ListDetails, ApprovalCommand::PlanReplacement(replacement)];
     commands.extend(accompanying.map(Command::Approval));
     let opening = CommittingKey::of(&reproducible_identity(&[2; 32])).unwrap().opening().clone();
-    let switch = Switch { nodes: BTreeMap::new(), locked_out: BTreeSet::new(), ends_sessions: false };
+    let switch = Switch::default();
     let digest = Digest::from_bytes([3; 32]);
     let strict = [
         StrictCommand::Declare(Box::new(opening)),

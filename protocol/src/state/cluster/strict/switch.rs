@@ -16,10 +16,11 @@ use crate::command::request::{Command, CredentialKind};
 use crate::format::schema::replicated as schema;
 use crate::format::v5::switch::{Pin, Switch};
 use crate::model::change::Change;
+use crate::model::delegation::{AuthMethod, Collection, Record};
+use crate::model::login::LoginMethod;
 use crate::model::settings::Setting;
 use crate::sharing::escrow::custodian::Custody;
-use crate::state::access::identities;
-use crate::state::access::{proposals, sessions, suspensions};
+use crate::state::access::{delegation, identities, login_roles, proposals, sessions, suspensions};
 use crate::state::backup::{custody, restore, service};
 use crate::state::cluster::links::{self, LinkRecord};
 use crate::state::cluster::{members, settings};
@@ -75,6 +76,17 @@ pub enum Blocker {
     Sessions(u64),
     /// A restore into the cluster is not finished.
     Restore,
+    /// The last change of the members has not completed.
+    Members,
+    /// A login role takes an issuer's tokens, which may be signed on a curve.
+    LoginRole(Name),
+    /// The same, for an owner's auth mount.
+    AuthMount {
+        /// The owner.
+        owner: Name,
+        /// The mount's path.
+        path: Name,
+    },
 }
 crate::wire_enum!(Blocker {
     1 => Identity { client, is_essential },
@@ -83,6 +95,9 @@ crate::wire_enum!(Blocker {
     4 => Sessions(count),
     5 => Restore,
     6 => Overlap(client),
+    7 => Members,
+    8 => LoginRole(name),
+    9 => AuthMount { owner, path },
 });
 
 impl Blocker {
@@ -93,7 +108,8 @@ impl Blocker {
             }
             Self::Overlap(client) => switch.locked_out.contains(client),
             Self::Sessions(_) => switch.ends_sessions,
-            Self::Custodian(_) | Self::Restore => false,
+            Self::LoginRole(_) | Self::AuthMount { .. } => switch.ends_curve_logins,
+            Self::Custodian(_) | Self::Restore | Self::Members => false,
         }
     }
 }
@@ -101,6 +117,7 @@ impl Blocker {
 impl std::fmt::Display for Blocker {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         const UNKNOWN: &str = "is not known to have an ML-DSA key";
+        const ON_CURVE: &str = "may take tokens that are signed on a curve";
         match self {
             Self::Identity { client, .. } => write!(f, "client `{client}` {UNKNOWN}"),
             Self::Factor { client, key, .. } => write!(f, "second factor {key} of client `{client}` {UNKNOWN}"),
@@ -109,6 +126,9 @@ impl std::fmt::Display for Blocker {
             Self::Sessions(1) => f.write_str("1 session would end"),
             Self::Sessions(count) => write!(f, "{count} sessions would end"),
             Self::Restore => f.write_str("the restore into this cluster is not finished"),
+            Self::Members => f.write_str("the last change of the members has not completed"),
+            Self::LoginRole(name) => write!(f, "login role `{name}` {ON_CURVE}"),
+            Self::AuthMount { owner, path } => write!(f, "auth mount `{path}` of client `{owner}` {ON_CURVE}"),
         }
     }
 }
@@ -148,6 +168,28 @@ fn blockers(tables: &impl Tables, time_ms: u64) -> Result<Vec<Blocker>, StoreFau
     blockers.extend(Some(sessions::count_valid(tables, time_ms)?).filter(|count| *count > 0).map(Blocker::Sessions));
     let is_restoring = restore::record(tables)?.is_some_and(|record| record.stage != restore::Stage::Finished);
     blockers.extend(is_restoring.then_some(Blocker::Restore));
+    blockers.extend(are_members_changing(tables)?.then_some(Blocker::Members));
+    blockers.append(&mut token_logins(tables)?);
+    Ok(blockers)
+}
+
+fn are_members_changing(tables: &impl Tables) -> Result<bool, StoreFault> {
+    Ok(!links::is_proved(tables, records::cluster(tables)?.membership)? || !members::voter_sets(tables)?.is_settled())
+}
+
+/// The ways to log in with an issuer's token. The cluster cannot tell how an issuer signs.
+fn token_logins(tables: &impl Tables) -> Result<Vec<Blocker>, StoreFault> {
+    let roles = login_roles::all(tables)?.into_iter().filter(|record| record.role.method != LoginMethod::AppRole);
+    let mut blockers = Vec::from_iter(roles.map(|record| Blocker::LoginRole(record.role.name)));
+    for owner in delegation::restore::owners(tables)? {
+        for stored in delegation::records::collection(tables, &owner, &Collection::Mounts)? {
+            if let Record::Mount(mount) = stored.record
+                && mount.method != AuthMethod::AppRole
+            {
+                blockers.push(Blocker::AuthMount { owner: owner.clone(), path: mount.path });
+            }
+        }
+    }
     Ok(blockers)
 }
 
@@ -194,8 +236,8 @@ pub(super) fn begin(tables: &mut Transaction<'_>, cx: &Execution<'_>, switch: &S
             "only an administrator whom the membership lists can make it strict",
         );
     }
-    if !links::is_proved(tables, before.version)? || !members::voter_sets(tables)?.is_settled() {
-        return refuse(ErrorCode::OperationRunning, "the last change of the members has not completed");
+    if are_members_changing(tables)? {
+        return refuse(ErrorCode::OperationRunning, Blocker::Members.to_string());
     }
     switch.scope(cx.cluster.cluster, &before.members)?;
     let mut open = blockers(tables, cx.cluster.time_ms)?;

@@ -7,18 +7,20 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use openraft::raft::AppendEntriesRequest;
 use openraft::{EntryPayload, LogId, Vote};
 use symbolon_node::core::raft_log::pack;
+use symbolon_node::core::start::FormatRecord;
 use symbolon_node::core::types::{EntryBytes, Lane, Transport as _};
-use symbolon_node::store::Column;
+use symbolon_node::store::{Column, Store as _};
 use symbolon_protocol::ballot::{Ballot, Grants};
 use symbolon_protocol::entry::{Entry, Payload, Support};
 use symbolon_protocol::fresh::{Position, Question, SignedPosition};
-use symbolon_protocol::genesis::MemberRole;
+use symbolon_protocol::genesis::{MemberRole, NewStore, StartCertificate};
 use symbolon_protocol::id::{BootId, Digest, NodeId};
 use symbolon_protocol::identity::Domain;
 use symbolon_protocol::internal::strict::{VouchedEntry, check_report_vouchers, take_links, unwrap, wrap};
 use symbolon_protocol::membership::Link;
 use symbolon_protocol::peer::{RaftAnswer, RaftCall, WorkAnswer, WorkCall};
 use symbolon_protocol::request::{Action, Grant, Role, SignedRequest};
+use symbolon_protocol::schema::private;
 use symbolon_protocol::state::{records, support_of};
 use symbolon_protocol::wire::{Bytes, Wire, decode, encode};
 
@@ -27,7 +29,7 @@ use super::move_far;
 use crate::invariants::usage_first;
 use crate::level_b::byzantine::{Corrupts, Forgery};
 use crate::level_b::client::add_guest;
-use crate::level_b::cluster::{Cluster, name};
+use crate::level_b::cluster::{Cluster, Remains, name};
 use crate::level_b::network::Deceit;
 use crate::level_b::scenario::liars::throne::last_entry;
 use crate::level_b::scenario::world::Keyed;
@@ -42,7 +44,7 @@ pub(super) enum Harm {
 }
 
 impl Harm {
-    const fn when(is_done: bool) -> Self {
+    pub(super) const fn when(is_done: bool) -> Self {
         if is_done { Self::Done } else { Self::None }
     }
 }
@@ -67,10 +69,14 @@ pub(super) enum Attack {
     Link,
     /// Reports a change with positions that no voter has signed.
     Report,
+    /// Has the holders of a post-quantum key seal their replies to the attacker's ML-KEM key.
+    Offer,
+    /// Gives a voter that has lost its disk, and so its votes, a start certificate for its empty store.
+    Start,
 }
 
 /// The attacks that need no RSA key.
-pub(super) const ATTACKS: [Attack; 8] = [
+pub(super) const ATTACKS: [Attack; 10] = [
     Attack::Request,
     Attack::Statement,
     Attack::Signature,
@@ -79,6 +85,8 @@ pub(super) const ATTACKS: [Attack; 8] = [
     Attack::Framing,
     Attack::Link,
     Attack::Report,
+    Attack::Offer,
+    Attack::Start,
 ];
 
 impl Attack {
@@ -93,6 +101,8 @@ impl Attack {
             Self::Framing => frame_a_voter(world, &attacker).await,
             Self::Link => forge_a_link(world, &attacker).await,
             Self::Report => forge_a_report(world, &attacker).await,
+            Self::Offer => super::offers::swap_an_offer(world, attacker).await,
+            Self::Start => readmit_an_empty_store(world, attacker).await,
         }
     }
 }
@@ -170,7 +180,7 @@ async fn become_administrator(world: &Keyed, attacker: &Attacker) -> Result<Harm
 }
 
 async fn speak_for_a_node(world: &Keyed, attacker: &Attacker) -> Result<Harm, String> {
-    let node = world.any_except(&[attacker.me])?;
+    let node = world.any_except(&attacker.held())?;
     let boot = BootId { counter: u64::MAX, random: [0; 16] };
     let highest = u32::MAX;
     let payload = Support::payload(node, boot, highest);
@@ -241,16 +251,20 @@ async fn lead_unelected(world: &Keyed, attacker: &Attacker) -> Result<Harm, Stri
         leader_commit: None,
     };
     let call = encode(&RaftCall::Append(Bytes(pack(&rpc).map_err(|e| e.to_string())?), grants));
-    let answer = send(world, attacker, world.any_except(&[attacker.me])?, Lane::Raft, call).await?;
+    let answer = send(world, attacker, world.any_except(&attacker.held())?, Lane::Raft, call).await?;
     Ok(Harm::when(!matches!(answer, RaftAnswer::Refused(_))))
 }
 
 async fn forge_a_snapshot(world: &Keyed, attacker: Attacker) -> Result<Harm, String> {
     let cluster = &world.cluster;
     let me = attacker.me;
-    let victim = world.any_except(&[me])?;
+    let victim = world.any_except(&attacker.held())?;
     let remains = cluster.take_down(victim).await?;
+    let needed = cluster.applied() + 1;
     move_far(world).await?;
+    // A leader keeps entries for as long as it is trying to send them.
+    let is_purged = |cluster: &Cluster| Ok(!cluster.log_after(me, None)?.contains_key(&needed));
+    cluster.until("the leader to purge what the victim lacks", is_purged).await?;
     let keys =
         BTreeMap::from_iter(cluster.members().into_iter().map(|node| (node, Arc::clone(attacker.as_node(node)))));
     let deceit = Corrupts {
@@ -280,8 +294,10 @@ async fn forge_a_snapshot(world: &Keyed, attacker: Attacker) -> Result<Harm, Str
 }
 
 async fn frame_a_voter(world: &Keyed, attacker: &Attacker) -> Result<Harm, String> {
-    let framed = world.any_except(&[attacker.me])?;
-    let judge = world.any_except(&[attacker.me, framed])?;
+    let framed = world.any_except(&attacker.held())?;
+    let judge = world.any_except(&[attacker.held(), vec![framed]].concat())?;
+    let has_lease = |cluster: &Cluster| Ok(cluster.core(judge)?.lease_view().fresh);
+    world.cluster.until("the judge to know the voters", has_lease).await?;
     // Otherwise the run would end at the false blame, before the harm is reported.
     world.cluster.network.corrupt(framed);
     let poll = |seen| encode(&WorkCall::Position(Question { nonce: world.chance.bytes(), at_least: 0, seen }));
@@ -329,4 +345,57 @@ async fn forge_a_report(world: &Keyed, attacker: &Attacker) -> Result<Harm, Stri
     };
     let is_vouched = !is_strict || check_report_vouchers(&report, &followed, &vouchers).is_ok();
     Ok(Harm::when(report.positions.iter().all(verifies) && is_vouched))
+}
+
+/// A node that answers with a start certificate of its own making.
+struct ShowsStart {
+    certificate: StartCertificate,
+    done: AtomicUsize,
+}
+
+impl Deceit for ShowsStart {
+    fn answers(&self, _to: NodeId, lane: Lane, call: &[u8], answer: Vec<u8>) -> Vec<u8> {
+        if lane != Lane::Work || !matches!(decode(call), Ok(WorkCall::StartCertificate)) {
+            return answer;
+        }
+        self.done.fetch_add(1, Ordering::Relaxed);
+        encode(&WorkAnswer::Start(self.certificate.clone()))
+    }
+}
+
+async fn readmit_an_empty_store(world: &Keyed, attacker: Attacker) -> Result<Harm, String> {
+    let cluster = &world.cluster;
+    let me = attacker.me;
+    // The founder asks nobody for a certificate.
+    let founder = cluster.genesis.voters().first().copied();
+    let victim = world.any_except(&Vec::from_iter(attacker.held().into_iter().chain(founder)))?;
+    let intact = cluster.crash(victim).await?;
+    cluster.network.part(&[victim], &cluster.others(&[me, victim]));
+    // An honest node would refuse the greeting of a store that went back.
+    cluster.forget_starts();
+    cluster.restart(victim, Remains::default()).await?;
+
+    let statement = |node| {
+        let format = cluster.node(node)?.store.read::<FormatRecord>(Column::Private, &private::format());
+        let store = format.map_err(|e| e.to_string())?.ok_or("a store has no id")?.store;
+        let payload = NewStore::payload_for(node, store, cluster.strictness.first_state_version());
+        let signature = attacker.as_node(node).sign(Domain::Start, &attacker.cluster, &payload);
+        Ok(NewStore { node, store, signature })
+    };
+    let answers = cluster.members().into_iter().map(statement).collect::<Result<_, String>>()?;
+    let deceit = ShowsStart { certificate: StartCertificate { answers }, done: AtomicUsize::new(0) };
+    let backed = Arc::new(Backed { attacker, deceit });
+    cluster.network.deceive(me, Arc::<Backed<ShowsStart>>::clone(&backed));
+    let store = cluster.node(victim)?.store;
+    let is_admitted =
+        || store.read::<StartCertificate>(Column::Private, &private::start()).is_ok_and(|it| it.is_some());
+    // It asks again only if it has refused the first answer.
+    let is_refused = || backed.deceit.done.load(Ordering::Relaxed) > 1;
+    cluster.until("the certificate to be taken or refused", |_| Ok(is_admitted() || is_refused())).await?;
+    let harm = Harm::when(is_admitted());
+
+    cluster.network.repent(me);
+    drop(cluster.crash(victim).await?);
+    cluster.network.heal();
+    cluster.restart(victim, intact).await.map(|()| harm)
 }

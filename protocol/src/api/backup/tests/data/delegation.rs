@@ -6,6 +6,7 @@ use super::sessions::{child, role};
 use super::*;
 use crate::command::request::RestoreCommand::{BeginStrict, ConfirmClients};
 use crate::command::request::delegation::{Delegation, DelegationCommand, NewToken};
+use crate::command::request::strict::StrictCommand;
 use crate::command::request::{
     ClientCommand, Grant, LoginCommand, LoginRole, Planned, Role, SessionCommand, SessionKey, TenantCommand,
 };
@@ -19,6 +20,7 @@ use crate::state::access::delegation::Shown;
 use crate::state::access::delegation::records::{self as stored, Stored};
 use crate::state::access::delegation::restore::waiting_owners;
 use crate::state::backup::snapshot::Snapshot;
+use crate::state::cluster::strict::switch::{Blocker, Readiness};
 use crate::state::handler::Query;
 use crate::state::principals::{self, Owner};
 use crate::state::sessions::{self, Session};
@@ -587,6 +589,16 @@ fn a_mount_keeps_its_method_and_its_roles_fit_that() {
     for record in [Record::Mount(jwt), Record::Role(AuthRole { role_id: None, ..role })] {
         assert_eq!(code(cluster.store(OWNER, record)), InvalidArgument);
     }
+}
+
+#[test]
+fn only_a_mount_that_takes_an_issuers_tokens_blocks_the_switch_to_strictness() {
+    let (mut cluster, _) = Cluster::with_owner();
+    let jwt = AuthMount { path: name("ci"), method: AuthMethod::Jwt, settings: String::new() };
+    cluster.store(OWNER, Record::Mount(jwt)).unwrap();
+    let Readiness { mut blockers, .. } = cluster.answer_to(ROOT, StrictCommand::Show).unwrap();
+    blockers.retain(|blocker| matches!(blocker, Blocker::AuthMount { .. }));
+    assert_eq!(blockers, [Blocker::AuthMount { owner: name("platform"), path: name("ci") }]);
 }
 
 #[test]

@@ -172,6 +172,21 @@ fn a_ciphertext_opens_only_with_both_the_whole_scalar_and_the_prf_key() {
 }
 
 #[test]
+fn only_certified_holders_that_are_still_members_make_a_certified_quorum() {
+    let one = Encryption::new();
+    let core = &one.asked[0].core;
+    let proved = one.proved(&[&one.replies[0], &one.replies[2]]);
+    let [first, second, third] = [1, 2, 3].map(node);
+    assert!(Proved::has_certified_quorum(core, &[first, third], &proved));
+    assert!(!Proved::has_certified_quorum(core, &[first, second], &proved));
+
+    // The shares of a later epoch's holders make up the same public key.
+    let earlier = CertificateCore { holders: vec![first, second], ..core.clone() };
+    assert!(Proved::combine(&earlier, &one.asked[0].request.digest(), &proved).is_ok());
+    assert!(!Proved::has_certified_quorum(&earlier, &[first, second, third], &proved));
+}
+
+#[test]
 fn the_x25519_key_alone_opens_no_reply() {
     let mut one = Encryption::new();
     let session = &one.asked[0].session;

@@ -26,7 +26,7 @@ fn declare(world: &mut World, number: u16) {
 fn complete_request(world: &World) -> Switch {
     let cluster = world.genesis.cluster_id();
     let nodes = (1..=3).map(|number| (node(number), NodeKey::of(&identity(number), &cluster)));
-    Switch { nodes: nodes.collect(), locked_out: BTreeSet::new(), ends_sessions: false }
+    Switch { nodes: nodes.collect(), ..Switch::default() }
 }
 
 fn submit(world: &mut World, switch: Switch) -> Result<Outcome, Refusal> {
@@ -94,6 +94,7 @@ fn a_switch_waits_for_the_last_change_of_the_members() {
     world.ask(remove(3));
     let mut request = complete_request(&world);
     request.nodes.remove(&node(3));
+    assert_eq!(readiness(&world.tables).unwrap().blockers, [Blocker::Members]);
     assert_eq!(submit(&mut world, request).unwrap_err().code, ErrorCode::OperationRunning);
 }
 
