@@ -3,7 +3,8 @@
 #
 #   scripts/test.sh                       all but the long tests
 #   scripts/test.sh --checks              those, with the linters and the API check
-#   scripts/test.sh --long                the long tests
+#   scripts/test.sh --long                the long tests, and those of --strict
+#   scripts/test.sh --strict              the tests of the first form that take a cluster, each with a strict one
 #   scripts/test.sh --test e2e shares::   whatever these arguments of `cargo test` select
 #
 # SYMBOLON_REQUIRE=docker,disk,clock,interop,memory fails the tests that would be skipped for lack of these.
@@ -13,8 +14,11 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 unset RUSTFLAGS RUSTDOCFLAGS CARGO_ENCODED_RUSTFLAGS CARGO_ENCODED_RUSTDOCFLAGS CARGO_TARGET_DIR CARGO_BUILD_BUILD_DIR
 [[ -z ${SYMBOLON_BUILD_ONCE:-} ]] || export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=2
 ALL=(--locked --workspace)
-# A nextest filter for the tests that .config/long-tests.txt names.
-LONG="test(/^($(grep -v '^#\|^$' .config/long-tests.txt | paste -s -d '|'))\$/)"
+
+# listed FILE : a nextest filter for the tests that the file names.
+listed() { printf 'test(/^(%s)$/)' "$(grep -v '^#\|^$' "$1" | paste -s -d '|')"; }
+LONG=$(listed .config/long-tests.txt)
+ORDINARY=$(listed .config/ordinary-tests.txt)
 # A container engine is very slow on a busy machine, so this test runs alone.
 DOCKER='test(/^docker::/)'
 # These measure nothing outside valgrind, so only `make constant-time` runs them.
@@ -54,6 +58,13 @@ run_tests() {
   beside interop interop "$2" 2
   beside idle queue pure pure "$1 and not $CONSTANT_TIME"
   queue real-time real-time "$1 and not $DOCKER"
+  join_lanes
+}
+
+run_strict_tests() {
+  local -x SYMBOLON_TEST_STRICT=1
+  beside interop strict-interop 'not long and not ordinary' 2
+  queue strict-e2e real-time "binary(e2e) and not $LONG and not $ORDINARY"
   join_lanes
 }
 
@@ -109,6 +120,12 @@ case ${1:-} in
     queue docker real-time "$DOCKER"
     # Every test of the simulation runs again, with more seeds, and every page of the manual on five nodes.
     SYMBOLON_SCALE=long run_tests "($LONG or package(sim) or test(/^guides::/))" long
+    run_strict_tests
+    ;;
+  --strict)
+    source scripts/parts.sh strict
+    prepare
+    run_strict_tests
     ;;
   *)
     scripts/setup.sh

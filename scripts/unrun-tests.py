@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 LONG_TESTS = Path(".config/long-tests.txt")
+ORDINARY_TESTS = Path(".config/ordinary-tests.txt")
 GUIDE = Path("docs/reviewing.md")
 # A test in the last cell of a row, and the target that the guide names for it, unless that is `make test`.
 CITED_TEST = re.compile(r"`(\w+)`(?: \(make ([-a-z]+)\))?")
@@ -68,14 +69,14 @@ def compiled_tests() -> Iterator[CompiledTest]:
             yield CompiledTest(function, path, case["ignored"])
 
 
-def long_patterns() -> list[str]:
-    return [line for line in LONG_TESTS.read_text().splitlines() if line and not line.startswith("#")]
+def patterns(file: Path) -> list[str]:
+    return [line for line in file.read_text().splitlines() if line and not line.startswith("#")]
 
 
 def target_of(test: CompiledTest) -> str:
     if "constant_time" in test.modules:
         return "constant-time"
-    return "long" if any(re.fullmatch(pattern, test.path) for pattern in long_patterns()) else "test"
+    return "long" if any(re.fullmatch(pattern, test.path) for pattern in patterns(LONG_TESTS)) else "test"
 
 
 def wrong_citations(compiled: list[CompiledTest]) -> Iterator[str]:
@@ -104,9 +105,10 @@ def problems(written: dict[Function, list[str]], compiled: list[CompiledTest]) -
                 "look for `test = false`, a missing `mod` or a `cfg`"
             )
 
-    for pattern in long_patterns():
-        if not any(re.fullmatch(pattern, test.path) for test in compiled):
-            yield f"{LONG_TESTS}: `{pattern}` matches no test"
+    for file in (LONG_TESTS, ORDINARY_TESTS):
+        for pattern in patterns(file):
+            if not any(re.fullmatch(pattern, test.path) for test in compiled):
+                yield f"{file}: `{pattern}` matches no test"
     for test in compiled:
         if test.is_ignored and target_of(test) == "test":
             yield f"`{test.path}` has `#[ignore]`, so it runs only if {LONG_TESTS} names it"
