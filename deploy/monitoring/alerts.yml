@@ -117,7 +117,7 @@ groups:
         # Every condition without a rule of its own, including those of later releases.
         expr: >-
           max by (cluster, condition) (
-            symbolon_condition{impact=~"risk|degraded", condition!~"clock_skew|lease_expired|lagging|member_unreachable|member_blamed|member_equivocated|disk_low|store_damaged|usage_log_filling|usage_log_nearly_full|overloaded|keys_below_threshold|keys_at_threshold|key_due|no_backup|version_staged"}
+            symbolon_condition{impact=~"risk|degraded", condition!~"clock_skew|lease_expired|lagging|member_unreachable|member_blamed|member_equivocated|disk_low|store_damaged|usage_log_filling|usage_log_nearly_full|overloaded|keys_below_threshold|keys_cannot_write|keys_at_threshold|key_due|no_backup|version_staged"}
           ) > 0
         for: 5m
         labels: {severity: warning}
@@ -143,6 +143,16 @@ groups:
           description: >-
             `symbolon status` lists the keys and their usable holders. Bring the others back, or make room on
             those whose disk or usage log is full.
+
+      - alert: SymbolonKeysCannotWrite
+        expr: quantile by (cluster) (0.5, symbolon_condition{condition="keys_cannot_write"}) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: A key has too few holders to encrypt
+          description: >-
+            `symbolon status` lists the keys with a negative write margin. Bring their holders back. Until then,
+            they only decrypt. See seats.md.
 
       - alert: SymbolonKeysAtThreshold
         expr: quantile by (cluster) (0.5, symbolon_keys_at_threshold) > 0

@@ -14,6 +14,7 @@ use symbolon_node::{account, daemon, join, setup, split};
 use symbolon_protocol::genesis::Enrolment;
 use symbolon_protocol::id::{ClusterId, Name};
 use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::internal::seats::TooFewSeats;
 use symbolon_protocol::internal::strict::{Pin, Strictness, opening_of};
 
 /// A signature allocates many small things.
@@ -154,6 +155,11 @@ enum RestoreCommand {
         /// Handover file to create
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
+        /// Give every node all PRF keys of a key with seats, if the new cluster has too few nodes for it to encrypt
+        ///
+        /// Its quantum threshold is then 1. Every dealer must add this flag.
+        #[arg(long)]
+        merge_seats: bool,
     },
 }
 
@@ -327,8 +333,14 @@ fn warn(text: &str) {
 fn work(command: Command) -> Result<String, String> {
     match command {
         Command::Init(args) => init(args),
-        Command::Restore(RestoreCommand::Deal { config, invitation, fingerprint, out }) => {
-            daemon::handover::deal(&config.config, &invitation, &fingerprint, &out)
+        Command::Restore(RestoreCommand::Deal { config, invitation, fingerprint, out, merge_seats }) => {
+            daemon::handover::deal_with(
+                &config.config,
+                &invitation,
+                &fingerprint,
+                &out,
+                TooFewSeats::from_flag(merge_seats),
+            )
         }
         Command::Genesis(args) => genesis(args),
         Command::Join(JoinArgs { dir, genesis, cluster, ticket, strict_pin, start }) => {

@@ -74,6 +74,15 @@ pub mod envelope {
     pub use crate::schemes::evaluate::envelope::*;
 }
 
+/// The seats of key versions.
+pub mod seats {
+    pub use crate::model::seats::TooFewSeats;
+    pub use crate::sharing::escrow::dealing::dealers_needed;
+    pub use crate::state::keys::post_quantum::can_keep_seats;
+    pub use crate::state::shares::seats::SeatHistory;
+    pub use crate::state::view::margins::{WriteMargin, WriteMargins};
+}
+
 /// The search of usage logs.
 pub mod search {
     pub use crate::command::usage_search::{Identified, LISTED_IDS, RecordPosition, UsageFilter, UsageMatches};

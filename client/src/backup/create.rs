@@ -11,6 +11,7 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, Name};
 use symbolon_protocol::identity::{PublicKey, Signature};
 use symbolon_protocol::internal::backup::{DealingsReceipt, Format, Increment};
+use symbolon_protocol::internal::seats::dealers_needed;
 use symbolon_protocol::internal::strict::{SetSummary, StrictCommand, Vouchers};
 use symbolon_protocol::request::{BackupCommand, Command, ServiceCommand};
 use symbolon_protocol::state::backups::view::CertificatePage;
@@ -195,7 +196,7 @@ impl Client {
             None => self.commit_command(BackupCommand::Begin).await?,
         };
         let down = self.unreachable_members().await?;
-        let mut collection = Collection::new(backup, custody.threshold, |core| core.threshold.get());
+        let mut collection = Collection::new(backup, custody.threshold, dealers_needed);
         collection.failed = down.iter().map(|node| (*node, "it cannot be reached".to_owned())).collect();
         collection.excluded = excluded;
         self.collect(&mut collection, progress).await?;

@@ -30,6 +30,8 @@ use crate::base::STATE_VERSION_5;
 use crate::base::error::Error;
 use crate::transport::client::Client;
 
+/// The most bytes of dealings that a node is sent at once, unless one version has more.
+const STAGE_BYTES: usize = 512 << 10;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const FIRST_FORMAT: &str = "a backup file of the first format holds no schedules, deletion locks, minimum waiting times or \
                             settings: set them again, and also tenants, login roles, the subjects of clients, mounts, and \
@@ -99,7 +101,7 @@ struct Import<'a> {
 struct Attempt {
     missing: Vec<Missing>,
     accused: Vec<Accusation>,
-    class_violations: BTreeSet<String>,
+    warnings: BTreeSet<String>,
 }
 
 impl Import<'_> {
@@ -132,6 +134,7 @@ impl Import<'_> {
                     base if base.rsa_generation_threshold().is_some() => {
                         "a generated RSA key, which needs state version 5"
                     }
+                    base if base.has_seating() => "a key with seats, which needs state version 5",
                     _ if self.is_upgraded => continue,
                     base if base.is_post_quantum() => "post-quantum",
                     base if base.key.suite() == KeySuite::Rsa => "RSA",
@@ -252,7 +255,7 @@ impl Client {
             let attempt = self.attempt_import(&import, &view).await?;
             view = self.restore_status().await?;
             missing = attempt.missing;
-            warnings.extend(attempt.class_violations);
+            warnings.extend(attempt.warnings);
             if attempt.accused.is_empty() {
                 break;
             }
@@ -298,12 +301,15 @@ impl Client {
                     Some(target) => target,
                     None => self.load(import, view).await?,
                 };
-                attempt.accused = self.restore_versions(&target, &choices).await?;
+                for together in staged_together(&choices, &target) {
+                    attempt.accused.extend(self.restore_versions(&target, together).await?);
+                }
                 if !attempt.accused.is_empty() {
                     break;
                 }
                 let violation = |choice| class_violation((&import.state.snapshot, &keys), choice, target.roster.len());
-                attempt.class_violations.extend(choices.iter().filter_map(violation));
+                attempt.warnings.extend(choices.iter().filter_map(violation));
+                attempt.warnings.extend(choices.iter().filter_map(|choice| seat_warning(choice, &target)));
                 begun = Some(target);
             }
             done += batch.len();
@@ -384,7 +390,7 @@ impl Client {
                 );
             }
             match resharing.result(target) {
-                Ok(core) if ready.len() == target.roster.len() => activations.push((core, ready)),
+                Ok(core) if ready.len() == core.roster.len() => activations.push((core, ready)),
                 _ if accused.len() > known => {}
                 Ok(core) if core.is_post_quantum() => {
                     let message = format!("the handovers do not yield the PRF key of {what}, so one of them is false");
@@ -583,7 +589,32 @@ fn class_violation(
     holders: usize,
 ) -> Option<String> {
     let rules = snapshot.classes.get(&keys.get(&resharing.base.key)?.record.policy.class?)?;
+    let holders = resharing.base.seats().map_or(holders, |seats| seats.min(holders));
     let threshold = resharing.dealings.values().next()?.threshold(&resharing.base, holders)?;
     let refusal = rules.admit_threshold(threshold, holders).err()?;
     Some(format!("reshare key `{}` to meet the rules of its class: {}", resharing.base.name, refusal.message))
+}
+
+/// Splits a batch into requests of bounded size. The dealings of a version with seats can be large.
+fn staged_together<'a>(batch: &'a [Choice], target: &Target) -> Vec<&'a [Choice]> {
+    let size =
+        |choice: &Choice| target.roster.first().map_or(0, |node| encode(&choice.resharing.for_recipient(*node)).len());
+    let largest = batch.iter().map(size).max().unwrap_or(0);
+    batch.chunks((STAGE_BYTES / largest.max(1)).max(1)).collect()
+}
+
+/// What the restore costs a version with seats.
+fn seat_warning(Choice { resharing, .. }: &Choice, target: &Target) -> Option<String> {
+    let core = resharing.base.has_seating().then(|| resharing.result(target))?.ok()?;
+    let what = format!("version {} of key `{}`", core.version, core.name);
+    let needed = core.holders_needed().to_write;
+    let holders = core.holders.len();
+    match core.seats() {
+        None => Some(format!("the seats of {what} are merged: its quantum threshold is 1")),
+        Some(_) if holders < needed => Some(format!(
+            "{what} has {holders} holders, and needs {needed} to encrypt or derive: add nodes, and name them in \
+             `symbolon key reshare`"
+        )),
+        Some(_) => None,
+    }
 }

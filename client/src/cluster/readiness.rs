@@ -7,6 +7,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use symbolon_protocol::fresh::LeaseView;
 use symbolon_protocol::id::NodeId;
+use symbolon_protocol::internal::seats::WriteMargins;
 use symbolon_protocol::readiness::{Cause, DISK_FULL, Impact, ProblemView, USAGE_LOG_FULL};
 use symbolon_protocol::request::Action;
 use symbolon_protocol::state::log_key::LOG_KEY;
@@ -38,6 +39,9 @@ pub struct Health {
     pub problems: Vec<ProblemView>,
     /// Whether a key cannot be used only because holders that are up refuse to use their shares.
     pub has_stopped_keys: bool,
+    /// The margins for encryption of the keys with seats. Any release may change this.
+    #[doc(hidden)]
+    pub write_margins: WriteMargins,
 }
 
 impl Health {
@@ -87,7 +91,7 @@ impl Client {
         if answer.status.leader.is_none() && self.follow_at_all().await {
             answer = self.ask_status(false).await?;
         }
-        let NodeReport { mut status, lease, problems } = answer;
+        let NodeReport { mut status, lease, problems, write_margins } = answer;
         let problems = match problems {
             Some(problems) if is_one_release(&status) => problems,
             // The asked node learns nothing from peers of an earlier release.
@@ -111,7 +115,7 @@ impl Client {
         let stopped = problems.iter().filter(|problem| problem.impact == Impact::HolderStopped);
         let stopped = Vec::from_iter(stopped.filter_map(|problem| Some((problem.node?, problem.code.as_str()))));
         let has_stopped_keys = discount(&mut status, &stopped);
-        Ok(Health { status, lease, problems, has_stopped_keys })
+        Ok(Health { status, lease, problems, has_stopped_keys, write_margins })
     }
 
     /// Stops counting holders with a full usage log or disk as usable. Returns whether that leaves a key below its

@@ -7,6 +7,7 @@ use std::time::Duration;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::fresh::LeaseView;
 use symbolon_protocol::id::NodeId;
+use symbolon_protocol::internal::seats::WriteMargins;
 use symbolon_protocol::membership::majority;
 use symbolon_protocol::readiness::{Cause, Impact, ProblemView};
 use symbolon_protocol::request::Action;
@@ -32,15 +33,19 @@ pub(crate) struct NodeReport {
     pub(crate) lease: LeaseView,
     /// `None` from nodes up to release 0.2.0.
     pub(crate) problems: Option<Vec<ProblemView>>,
+    pub(crate) write_margins: WriteMargins,
 }
 
 impl NodeReport {
     pub(crate) fn read(reply: &v1::StatusReply) -> Result<Self, Refusal> {
         let problems = (!reply.problems.is_empty()).then(|| read("list of problems", &reply.problems));
+        let write_margins =
+            (!reply.write_margins.is_empty()).then(|| read("list of write margins", &reply.write_margins));
         Ok(Self {
             status: read("status", &reply.status)?,
             lease: read("lease", &reply.lease)?,
             problems: problems.transpose()?,
+            write_margins: write_margins.transpose()?.unwrap_or_default(),
         })
     }
 

@@ -176,7 +176,8 @@ impl Client {
     ) -> Result<Vec<Result<Decrypted, Error>>, Error> {
         let Header { key: key_id, version, .. } = inputs.first().ok_or_else(no_result)?.0.header;
         let items = inputs.iter().map(|(ciphertext, context)| ciphertext.header.item((*context).clone())).collect();
-        let evaluated = self.evaluate((key_id, Some(version)), Operation::Decrypt, items).await?;
+        let ciphertexts = Vec::from_iter(inputs.iter().map(|(ciphertext, _)| *ciphertext));
+        let evaluated = self.evaluate_for((key_id, Some(version)), Operation::Decrypt, items, &ciphertexts).await?;
         let key = &evaluated.certified.core.name;
         let request_id = evaluated.request_id;
         let open = |((ciphertext, _), output): (&(&Ciphertext, _), &Output)| {

@@ -1,15 +1,17 @@
 //! The exchange behind encryption, derivation, key agreement and secrets: one request, and a result that is always proved.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rand_core::OsRng;
 use symbolon_protocol::certificate::KeyCertificate;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
-use symbolon_protocol::evaluate::{self, Contribution, Flaw, Item, Operation, Output, Session, logged_context};
+use symbolon_protocol::evaluate::{
+    self, Ciphertext, Contribution, Flaw, Item, Operation, Output, Session, logged_context,
+};
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, Name, NodeId, RequestId};
-use symbolon_protocol::internal::envelope::{Enclosed, Proved, Recipient, needs_envelope};
+use symbolon_protocol::internal::envelope::{Decryption, Enclosed, Proved, Recipient, needs_envelope};
 use symbolon_protocol::internal::strict::{OwnSignature, Vouchers};
 use symbolon_protocol::payload;
 use symbolon_protocol::request::{EvaluateCommand, MessageDigest, SignedRequest, VersionSelector};
@@ -19,6 +21,7 @@ use symbolon_rpc::v1;
 use tonic::Status;
 
 use crate::base::error::{Error, waits};
+use crate::base::lock;
 use crate::transport::batching::outbox::{Delivered, Invalid, Letter};
 use crate::transport::call::request::{selector, to_call};
 use crate::transport::client::Client;
@@ -59,9 +62,20 @@ impl Client {
     /// Evaluates with a version of a key, by default the active one. If that needs approvals, they are asked for, once.
     pub(crate) async fn evaluate(
         &self,
+        target: (KeyId, Option<KeyVersion>),
+        operation: Operation,
+        items: Vec<Item>,
+    ) -> Result<Evaluated, Error> {
+        self.evaluate_for(target, operation, items, &[]).await
+    }
+
+    /// Like [`Client::evaluate`], for an operation that decrypts these ciphertexts, one for each item.
+    pub(crate) async fn evaluate_for(
+        &self,
         (key, version): (KeyId, Option<KeyVersion>),
         operation: Operation,
         items: Vec<Item>,
+        ciphertexts: &[&Ciphertext],
     ) -> Result<Evaluated, Error> {
         let client =
             if operation.has_encryption_context() { self.twin_with(logged_context(&items)) } else { self.twin() };
@@ -72,10 +86,11 @@ impl Client {
         });
         let items = session.messages();
         let digests: Vec<MessageDigest> = items.iter().map(|item| MessageDigest::of(&item.0)).collect();
-        let error = match client.exchange((key, version), (&session, recipient), items, digests.clone()).await {
-            Err(error) if self.proposes_after(&error) => error,
-            result => return result,
-        };
+        let error =
+            match client.exchange((key, version), (&session, recipient), items, digests.clone(), ciphertexts).await {
+                Err(error) if self.proposes_after(&error) => error,
+                result => return result,
+            };
         let Some(version) = version.or_else(|| version_in(&error)) else { return Err(error) };
         // One approval covers both steps of a MAC.
         let operation =
@@ -93,6 +108,7 @@ impl Client {
         (session, recipient): (&Arc<Session>, Option<Arc<Recipient>>),
         items: Vec<Bytes>,
         digests: Vec<MessageDigest>,
+        ciphertexts: &[&Ciphertext],
     ) -> Result<Evaluated, Error> {
         let _permit = self.signing_permit().await?;
         let target = (Some(key), selector(version, VersionSelector::Active));
@@ -100,8 +116,11 @@ impl Client {
         let request = (body.request_id, signed.digest());
         let known = self.key_cache().certified(key, version);
         let unvouched = self.unvouched(&signed)?;
+        let doubtful = Mutex::default();
         let exchange = Exchange {
             client: self,
+            ciphertexts,
+            doubtful: &doubtful,
             session,
             recipient,
             signed,
@@ -114,8 +133,18 @@ impl Client {
         };
         let holders = known.as_ref().map(|known| known.core.holders.as_slice());
         let evaluated = self.call_preferring(exchange, holders.unwrap_or_default(), |checked| checked).await;
-        evaluated.map_err(|refusal| Error::from(refusal).of_request(request.0))
+        // No coordinator did better, so the ciphertexts that stay shut are taken to be false.
+        let fallback = lock(&doubtful).take().map(|(evaluated, _)| evaluated);
+        evaluated.or_else(|refusal| fallback.ok_or_else(|| Error::from(refusal).of_request(request.0)))
     }
+}
+
+/// Right after a resharing, the new holders answer before their certificate is complete.
+fn uncertified_holders(version: KeyVersion) -> Refusal {
+    Refusal::new(
+        ErrorCode::EpochChanged,
+        format!("version {version} answered with holders that no certificate names yet"),
+    )
 }
 
 fn version_in(error: &Error) -> Option<KeyVersion> {
@@ -137,6 +166,10 @@ struct Exchange<'a> {
     key: KeyId,
     version: Option<KeyVersion>,
     known: Option<Arc<Certified>>,
+    /// The ciphertexts of a request to decrypt.
+    ciphertexts: &'a [&'a Ciphertext],
+    /// The [doubtful](Checked::Doubtful) result that leaves the fewest of them shut.
+    doubtful: &'a Mutex<Option<(Evaluated, usize)>>,
 }
 
 /// How a request is put to one coordinator.
@@ -159,6 +192,8 @@ enum Checked {
     Invalid(Invalid),
     /// Holders disagree on the PRF values of a post-quantum version.
     Disputed,
+    /// This many ciphertexts of a version with seats stay shut, and too few holders confirm that they are false.
+    Doubtful(Evaluated, usize),
 }
 
 impl Rpc for Exchange<'_> {
@@ -189,6 +224,13 @@ impl Rpc for Exchange<'_> {
                         return Ok(Err(bad("keeps returning invalid contributions")));
                     }
                     self.report(link, invalid);
+                }
+                Ok(Checked::Doubtful(evaluated, shut)) => {
+                    self.keep_doubtful(evaluated, shut);
+                    if std::mem::replace(&mut terms.asks_everyone, true) {
+                        let message = "a ciphertext does not open, and too few holders answered to confirm that";
+                        return Ok(Err(Refusal::new(ErrorCode::VerificationFailed, message)));
+                    }
                 }
                 Ok(Checked::Disputed) if !terms.asks_everyone => terms.asks_everyone = true,
                 Ok(Checked::Disputed) => return Ok(Err(bad("returned PRF values on which too few holders agree"))),
@@ -253,13 +295,24 @@ impl Exchange<'_> {
                 {
                     return Ok(Checked::Invalid(Invalid { node, is_signed: false }));
                 }
-                let outputs = Proved::combine(&certified.core, &self.request.1, partials);
+                let has_seats = certified.core.seats().is_some();
+                if has_seats && !Proved::are_seated(&certified.core, &self.members(), partials) {
+                    return Err(uncertified_holders(*version));
+                }
+                let outputs = match self.combine(&certified, partials) {
+                    Ok(Decryption::Certain(outputs)) => Ok(outputs),
+                    Ok(Decryption::Doubtful(outputs, shut)) => {
+                        return Ok(Checked::Doubtful(
+                            Evaluated { certified, outputs, request_id: self.request.0 },
+                            shut,
+                        ));
+                    }
+                    Err(flaw) => Err(flaw),
+                };
                 match outputs {
                     Err(Flaw::Disputed) => return Ok(Checked::Disputed),
-                    Ok(_) if self.lacks_certified_quorum(&certified, partials) => {
-                        // Right after a resharing, the new holders answer before their certificate is complete.
-                        let message = format!("version {version} answered with holders that no certificate names yet");
-                        return Err(Refusal::new(ErrorCode::EpochChanged, message));
+                    Ok(_) if !has_seats && self.lacks_certified_quorum(&certified, partials) => {
+                        return Err(uncertified_holders(*version));
                     }
                     Ok(_) if partials.len() > certified.core.threshold.get() => {
                         self.report_outvoted(&certified, partials)
@@ -272,6 +325,24 @@ impl Exchange<'_> {
         let outputs = outputs.map_err(|_| bad("returned contributions that do not combine to the key"))?;
         self.client.trust().note_served(&self.key, certified.core.version);
         Ok(Checked::Proved(Evaluated { certified, outputs, request_id: self.request.0 }))
+    }
+
+    fn combine(&self, Certified { core, .. }: &Certified, partials: &[Proved]) -> Result<Decryption, Flaw> {
+        match self.ciphertexts {
+            [] => Proved::combine(core, &self.request.1, partials).map(Decryption::Certain),
+            ciphertexts => Proved::decrypt(core, &self.request.1, partials, ciphertexts),
+        }
+    }
+
+    fn keep_doubtful(&self, evaluated: Evaluated, shut: usize) {
+        let mut best = lock(self.doubtful);
+        if best.as_ref().is_none_or(|(_, fewest)| shut < *fewest) {
+            *best = Some((evaluated, shut));
+        }
+    }
+
+    fn members(&self) -> Vec<NodeId> {
+        self.client.trust().membership().members.keys().copied().collect()
     }
 
     /// The certificate under which a reply is judged: the one in it, or the one that was known.
@@ -307,9 +378,9 @@ impl Exchange<'_> {
 
     /// Whether a strict cluster's PRF values come from too few of the holders that the certificate names.
     fn lacks_certified_quorum(&self, Certified { core, .. }: &Certified, partials: &[Proved]) -> bool {
-        let trust = self.client.trust();
-        let members = || Vec::from_iter(trust.membership().members.keys().copied());
-        trust.is_strict() && core.is_post_quantum() && !Proved::has_certified_quorum(core, &members(), partials)
+        self.client.trust().is_strict()
+            && core.is_post_quantum()
+            && !Proved::has_certified_quorum(core, &self.members(), partials)
     }
 
     /// A holder in whose name somebody else sealed a reply.

@@ -514,7 +514,8 @@ impl Client {
         let header = sealed.ciphertext.header;
         let operation = Operation::ReadSecret { secret: sealed.id.clone(), as_current };
         let item = header.item(EncryptionContext::new());
-        let evaluated = self.evaluate((header.key, Some(header.version)), operation, vec![item]).await?;
+        let evaluated =
+            self.evaluate_for((header.key, Some(header.version)), operation, vec![item], &[&sealed.ciphertext]).await?;
         Ok((sealed.id, sealed.ciphertext.unwrap_seed(evaluated.only()?)?))
     }
 

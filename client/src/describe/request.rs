@@ -10,6 +10,7 @@ use symbolon_protocol::internal::approval::{ApprovalCommand, Replacement};
 use symbolon_protocol::internal::delegation::{AclPolicy, Delegation, DelegationCommand, Record};
 use symbolon_protocol::limits;
 use symbolon_protocol::purpose::KeyPurpose;
+use symbolon_protocol::request::QuantumThreshold;
 use symbolon_protocol::request::{
     Action, AsCommand as _, Command, CredentialKind, DeletionRules, ImportCommand, KeyCeremony, KeyCommand, KeyPolicy,
     MessageDigest, Participant, Planned, RequestBody, RosterPlan, VersionSelector,
@@ -92,8 +93,21 @@ fn key_options(command: &Command) -> Vec<String> {
         }
         Command::Key(KeyCommand::RotateRsa { size, action: _ }) => size_line(size),
         Command::Key(KeyCommand::RotatePostQuantum(_)) => vec![post_quantum_line()],
+        Command::Key(KeyCommand::CreateWithSeats {
+            quantum_threshold,
+            rules,
+            no_backup,
+            parent,
+            purpose: _,
+            action: _,
+        }) => [new_key_rules(*rules, *no_backup, *parent), seat_lines(*quantum_threshold)].concat(),
+        Command::Key(KeyCommand::RotateWithSeats { quantum_threshold, action: _ }) => seat_lines(*quantum_threshold),
         _ => Vec::new(),
     }
+}
+
+fn seat_lines(quantum_threshold: QuantumThreshold) -> Vec<String> {
+    vec![format!("post-quantum; holders that an attacker who breaks the curve needs: {quantum_threshold}")]
 }
 
 fn imported(public_key: &VerifyingKey) -> Vec<String> {

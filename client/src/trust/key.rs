@@ -9,6 +9,7 @@ use symbolon_protocol::id::{Digest, KeyVersion, Name};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::purpose::KeyPurpose;
+use symbolon_protocol::request::HoldersNeeded;
 use symbolon_protocol::state::view::KeyView;
 use symbolon_protocol::suite::{KeySuite, VerifyingKey};
 
@@ -79,6 +80,14 @@ impl VerifiedKey {
     #[must_use]
     pub fn is_post_quantum(&self, version: KeyVersion) -> bool {
         self.any_certified(version).is_some_and(|certified| certified.core.is_post_quantum())
+    }
+
+    /// How many holders it takes to attack a version of an `encrypt` or `derive` key, and to use it. `None` for another
+    /// key, and for a version that is not certified.
+    #[must_use]
+    pub fn holders_needed(&self, version: KeyVersion) -> Option<HoldersNeeded> {
+        let certified = self.any_certified(version).filter(|_| self.purpose().can_be_post_quantum())?;
+        Some(certified.core.holders_needed())
     }
     /// The threshold at which a version of an RSA key was generated, by its certificate. That many of its generators
     /// could have learned the key, whatever it was reshared to later.

@@ -218,24 +218,31 @@ conditions! {
         HOLDERS_ADVICE;
     /// One more failure stops a key.
     KeysAtThreshold = "keys_at_threshold", Risk, "KeysAtThreshold", "keys", KeyAtMargin "", HOLDERS_ADVICE;
+    /// A key with seats has too few usable holders to encrypt.
+    KeysCannotWrite = "keys_cannot_write", Degraded, "KeysCannotWrite", "keys", ClusterWarning "cannot-write", HOLDERS_ADVICE;
+    /// One more failure stops a key with seats from encrypting.
+    KeysAtWriteMargin = "keys_at_write_margin", Risk, "Condition", "keys", ClusterWarning "write-margin", HOLDERS_ADVICE;
     /// The node cannot unseal one of its shares.
     SharesUnreadable = "shares_unreadable", Risk, "Condition", "shares", ClusterWarning "shares-unreadable",
         "check the disk and the slot file of NODE; `symbolon key refresh KEY` gives it a new share if enough other holders remain";
     /// A P-256 key version has made so many signatures that it should be rotated.
     SharesWorn = "shares_worn", Risk, "Condition", "shares", ClusterWarning "shares-worn",
         "run `symbolon key rotate KEY`, and let no earlier version sign; a refresh does not help";
-    /// A lost node held the PRF key of a post-quantum version.
+    /// A lost node had a seat of a version, so an attacker who breaks the curve needs fewer holders than before.
+    SeatsLost = "seats_lost", Risk, "Condition", "keys", ClusterWarning "seats-lost",
+        "run `symbolon key rotate --all --exposed`, move files and ciphertexts to the new versions, and delete the earlier ones";
+    /// Lost nodes held every PRF key of a post-quantum version.
     PrfKeyExposed = "prf_key_exposed", Risk, "Condition", "keys", ClusterWarning "prf-key-exposed",
-        "run `symbolon key rotate KEY`, move its data to the new version, and delete the earlier ones; \
-         `symbolon report algorithms` has the steps";
+        "run `symbolon key rotate KEY` or `symbolon key rotate --all --exposed`, move the data to the new version, and delete \
+         the earlier ones; `symbolon report algorithms` has the steps";
     /// An expiry or another date falls within a key's warning period.
     KeyDue = "key_due", Risk, "KeysExpiring", "key_dates", KeyWarning "",
         "`symbolon key show KEY` shows its dates and schedules";
     /// A key's version expired within the last day.
     KeyExpired = "key_expired", Degraded, "Condition", "key_dates", KeyExpired "", "run `symbolon key rotate KEY`";
-    /// A key has too many versions to be rotated automatically, or it is RSA and its holders cannot generate one.
+    /// A key has too many versions to be rotated automatically, or too few holders to generate the next.
     RotationStopped = "rotation_stopped", Risk, "Condition", "key_dates", ClusterWarning "rotation-stopped",
-        "move to a new key, or rotate by hand with `symbolon key rotate KEY`; give an RSA key 2t-1 holders";
+        "move to a new key, or rotate by hand with `symbolon key rotate KEY`; give an RSA key 2t-1 holders, and refill empty seats";
     /// A key cannot be used until it is rotated.
     NeedsRotation = "needs_rotation", Degraded, "Condition", "keys", ClusterWarning "needs-rotation",
         "run `symbolon key rotate KEY`";

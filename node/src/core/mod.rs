@@ -62,7 +62,7 @@ use symbolon_protocol::internal::envelope::{Enclosed, Envelope};
 use symbolon_protocol::internal::strict::{Signed as SignedBy, Vouchers};
 use symbolon_protocol::membership::{Followed, Link};
 use symbolon_protocol::outcome::Outcome;
-use symbolon_protocol::readiness::{Cause, ProblemView};
+use symbolon_protocol::readiness::Cause;
 use symbolon_protocol::request::SignedRequest;
 use symbolon_protocol::state::records::ClientRecord;
 use symbolon_protocol::state::view::{DoctorView, ExplainView, KeyView, MembersView, StatusView};
@@ -75,6 +75,7 @@ use self::components::Components;
 use self::consensus::barrier::CommitReply;
 use self::consensus::boots::Arrival;
 use self::context::OrStop as _;
+pub(crate) use self::health::StatusReport;
 use self::holder::coordinator::{Signed, SigningCoordinator};
 pub use self::holder::evaluation::Evaluated;
 use self::holder::evaluation::Evaluations;
@@ -412,15 +413,11 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Core<C, T, S, E> {
 
     /// The cluster as this node sees it; answered even without a quorum.
     pub async fn status(&self, request: &SignedRequest, with_keys: bool) -> Result<StatusView, Refusal> {
-        Ok(self.health(request, with_keys).await?.0)
+        Ok(self.health(request, with_keys).await?.status)
     }
 
     /// The node's status, and the health conditions that hold.
-    pub(crate) async fn health(
-        &self,
-        request: &SignedRequest,
-        with_keys: bool,
-    ) -> Result<(StatusView, Vec<ProblemView>), Refusal> {
+    pub(crate) async fn health(&self, request: &SignedRequest, with_keys: bool) -> Result<StatusReport, Refusal> {
         self.0.api.reads.cluster_status(request, with_keys).await
     }
 

@@ -15,6 +15,7 @@ use symbolon_protocol::internal::CollectMap as _;
 use symbolon_protocol::internal::backup::{
     Dealer, Dealt, HandoverWriter, Increment, Secrets, handover_header, state_digest,
 };
+use symbolon_protocol::internal::seats::TooFewSeats;
 use symbolon_protocol::internal::strict::{
     Assurance, Strictness, Vouched, take_links, vouchers_of_links, vouching_identity,
 };
@@ -37,6 +38,21 @@ use crate::store::{AnyTables, Column, Store as _};
 /// # Errors
 /// A message for the operator. Nothing is written then.
 pub fn deal(config: &Path, invitation: &Path, fingerprint: &ClusterId, out: &Path) -> Result<String, String> {
+    deal_with(config, invitation, fingerprint, out, TooFewSeats::Refuse)
+}
+
+/// Like [`deal`], with a choice for versions whose seats the new cluster cannot fill.
+///
+/// # Errors
+/// As [`deal`].
+#[doc(hidden)]
+pub fn deal_with(
+    config: &Path,
+    invitation: &Path,
+    fingerprint: &ClusterId,
+    out: &Path,
+    seats: TooFewSeats,
+) -> Result<String, String> {
     // Shares are about to be in memory. Unlike a node, this has no log for what could not be hardened.
     drop(crate::harden::harden_process());
     let loaded = load(config, None)?;
@@ -45,6 +61,7 @@ pub fn deal(config: &Path, invitation: &Path, fingerprint: &ClusterId, out: &Pat
         Vouched::<Invitation>::from_file(text.as_bytes()).map_err(|e| format!("{} {e}", invitation.display()))?;
     let accepted = invitation.accept(fingerprint, &loaded.genesis.cluster_id()).map_err(|refusal| refusal.message)?;
 
+    let accepted = accepted.with_seats(seats);
     let directory = rocks::directory(&loaded.config.data);
     let damaged = |fault: StoreFault| format!("{}: {fault}", directory.display());
     let store = RocksStore::open_read_only(&directory).map_err(|e| format!("{}: {e}", directory.display()))?;

@@ -39,6 +39,7 @@ use tokio::runtime::Handle;
 use tokio::sync::SemaphorePermit;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::core::StatusReport;
 use crate::core::types::{Environment, NodeTypes, Transport};
 use crate::core::{Core, Evaluated, Freshness, Read, Signatures};
 use crate::metrics::Entered;
@@ -318,8 +319,10 @@ impl Verifiable {
             return Ok(());
         }
         let message = format!(
-            "version {} of key `{}` is a generated RSA key, which this client cannot verify: install a newer release",
-            core.version, core.name
+            "version {} of key `{}` is {}, which this client cannot verify: install a newer release",
+            core.version,
+            core.name,
+            core.extension_name()
         );
         Err(Refusal::new(ErrorCode::Unsupported, message))
     }
@@ -500,10 +503,15 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Symbolon for ClientSe
         let in_flight = self.enter()?;
         let with_keys = !request.get_ref().without_keys;
         let (request, _taken) = self.take(request)?;
-        let (status, problems) =
+        let StatusReport { status, problems, write_margins } =
             self.note(&in_flight, "status", &request, self.core.health(&request, with_keys).await)?;
         let lease = bytes_of(&self.core.lease_view());
-        Ok(Response::new(StatusReply { status: bytes_of(&status), lease, problems: bytes_of(&problems) }))
+        Ok(Response::new(StatusReply {
+            status: bytes_of(&status),
+            lease,
+            problems: bytes_of(&problems),
+            write_margins: bytes_of(&write_margins),
+        }))
     }
 
     async fn explain(&self, request: Request<Call>) -> Result<Response<ExplainReply>, Status> {

@@ -10,6 +10,7 @@ pub mod identity;
 pub(crate) mod key_tables;
 pub mod limits;
 pub(crate) mod memo;
+pub(crate) mod party_set;
 pub(crate) mod required_version;
 pub mod step;
 pub mod table;

@@ -166,6 +166,12 @@ impl Operation {
         matches!(self, Self::Encrypt | Self::SealSecret(_))
     }
 
+    /// Whether the operation opens ciphertexts, which show whether its outputs are right.
+    #[must_use]
+    pub const fn decrypts(&self) -> bool {
+        matches!(self, Self::Decrypt | Self::ReadSecret { .. })
+    }
+
     /// The secret that the operation is about.
     #[must_use]
     pub const fn secret(&self) -> Option<&SecretId> {

@@ -97,6 +97,7 @@ pub use crate::model::earlier::{EarlierSigning, EarlierVersions};
 pub use crate::model::login::{LoginMethod, NewSession, SessionKey, TokenRule};
 pub use crate::model::mount::{Engine, Mount};
 pub use crate::model::roster::RosterPlan;
+pub use crate::model::seats::{HoldersNeeded, QuantumThreshold};
 pub use crate::model::secret::{SecretId, SecretPath, SecretRules};
 pub use crate::model::settings::Setting;
 pub use crate::model::tenant::Tenant;

@@ -1,4 +1,4 @@
-//! The PRF key of a post-quantum key version (`docs/spec/post-quantum.md`). Every holder knows it, and no public value
+//! A PRF key of a post-quantum key version (`docs/spec/post-quantum.md`). Holders know it whole, and no public value
 //! lets a quantum computer find it.
 
 use rand_core::{CryptoRng, RngCore};
@@ -10,7 +10,7 @@ use super::rng::Rng;
 use super::secrecy::declassify;
 use crate::base::id::{NodeId, Threshold};
 
-/// A hash of a PRF key.
+/// The start of the hash of a PRF key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct PrfCommitment(pub(crate) [u8; 24]);
 
@@ -28,10 +28,14 @@ impl PrfKey {
         &self.0
     }
 
+    /// The hash by which a certificate commits to the key, and which is therefore public.
+    pub(crate) fn hash(&self) -> [u8; 32] {
+        declassify(*hash32("symbolon/prf/commitment/v1", &[self.expose()]))
+    }
+
     pub(crate) fn commitment(&self) -> PrfCommitment {
-        let [prefix @ .., _, _, _, _, _, _, _, _] = *hash32("symbolon/prf/commitment/v1", &[self.expose()]);
-        // The commitment is public: certificates contain it.
-        PrfCommitment(declassify(prefix))
+        let [prefix @ .., _, _, _, _, _, _, _, _] = self.hash();
+        PrfCommitment(prefix)
     }
 
     /// Evaluates the PRF at an encoded point.

@@ -293,6 +293,10 @@ pub mod replicated {
         PROPOSAL_VOUCHERS = 0x97, proposal_vouchers(request: &Digest => request.as_bytes());
         /// The pin and the bound keys of a cluster that has switched to strictness (singleton).
         SWITCH = 0x98, switch();
+        /// The seats of a version, and every node that a resharing has given one.
+        SEATS = 0x9b, seats(id: &KeyId => id.as_bytes(), number: KeyVersion => number.get().to_be_bytes());
+        /// The quantum threshold that was chosen for a key's new versions.
+        QUANTUM_THRESHOLDS = 0x9c, quantum_threshold(id: &KeyId => id.as_bytes());
         /// Marks a cluster that is strict or switching (singleton).
         STRICT = 0x9a, strict();
         /// Marks a client's or custodian's key that is known to commit to an ML-DSA key.

@@ -10,26 +10,12 @@ use shake::{ExtendableOutput as _, Shake256, Update as _, XofReader as _};
 use zeroize::Zeroizing;
 
 use crate::base::id::Digest;
+use crate::base::party_set::PartySet;
 use crate::crypto::hash::hash32;
 use crate::crypto::secrecy::declassify;
 
 /// The length of a seed, of a contribution to it, and of the commitment to a contribution.
 const SEED_BYTES: usize = 32;
-
-/// A set of parties, which are numbered from 0.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct PartySet(u8);
-
-impl PartySet {
-    pub(crate) const fn contains(self, party: u8) -> bool {
-        (self.0 >> party) & 1 == 1
-    }
-
-    /// The members, ascending.
-    pub(crate) fn iter(self) -> impl Iterator<Item = u8> {
-        (0..8).filter(move |party| self.contains(*party))
-    }
-}
 
 /// Why a round's messages are unusable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,7 +40,7 @@ pub(crate) struct Layout {
 
 impl Layout {
     pub(crate) fn new(parties: u8, threshold: u8, me: u8) -> Self {
-        Self { parties, me, pieces: sets_of(parties, threshold - 1).collect() }
+        Self { parties, me, pieces: PartySet::all(parties, threshold - 1).collect() }
     }
 
     /// All pieces, each as the set of parties that lack it.
@@ -78,15 +64,13 @@ impl Layout {
 
     /// The first party that holds all of `pieces`, counting from `start` and wrapping around.
     pub(crate) fn first_holder(&self, pieces: &[PartySet], start: u8) -> Option<u8> {
-        let mut parties = (start..self.parties).chain(0..start);
-        parties.find(|party| pieces.iter().all(|piece| !piece.contains(*party)))
+        PartySet::first_outside(pieces, self.parties, start)
     }
 
     /// The numbered groups that share a seed and include `party`: the holders of each piece, and then the pairs.
     fn groups_of(&self, party: u8) -> impl Iterator<Item = (u16, PartySet)> {
-        let everybody = (1 << self.parties) - 1;
-        let holders = self.pieces.iter().map(move |piece| PartySet(everybody & !piece.0));
-        (0..).zip(holders.chain(sets_of(self.parties, 2))).filter(move |(_, group)| group.contains(party))
+        let holders = self.pieces.iter().map(|piece| piece.complement(self.parties));
+        (0..).zip(holders.chain(PartySet::all(self.parties, 2))).filter(move |(_, group)| group.contains(party))
     }
 
     /// Opens `count` secrets. Each message has its sender's pieces of each secret, of `width` bytes each. Returns all
@@ -105,7 +89,7 @@ impl Layout {
             let mut values = split(party, message, count * self.held_by(party).count(), width)?;
             for pieces in &mut secrets {
                 for (piece, value) in self.held_by(party).zip(&mut values) {
-                    if *pieces.entry(piece.0).or_insert(value) != value {
+                    if *pieces.entry(piece).or_insert(value) != value {
                         return Err(Mismatch::Copies);
                     }
                 }
@@ -113,11 +97,6 @@ impl Layout {
         }
         Ok(secrets.into_iter().map(|pieces| pieces.into_values().collect()).collect())
     }
-}
-
-/// The sets of `size` among `parties`, in the order of their bit masks.
-fn sets_of(parties: u8, size: u8) -> impl Iterator<Item = PartySet> {
-    (0..1u8 << parties).filter(move |mask| mask.count_ones() == u32::from(size)).map(PartySet)
 }
 
 /// Splits the message of `party` into exactly `count` values of `width` bytes.

@@ -1,6 +1,7 @@
 //! The PRF key of a post-quantum version on its way through generation, resharing, a backup and a restore.
 
 mod constant_time;
+mod seats;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -11,7 +12,7 @@ use zeroize::Zeroizing;
 use super::escrow::dealing::{BadDealers, Dealing, Recipients, Resharing, Target, ready_vote};
 use super::escrow::envelope::OpeningKey;
 use super::generate::message::{Body, SecretBytes};
-use super::generate::{self, Base, Ceremony, FaultKind, Generate, OwnVotes, ShareSecret, SignedMessage, Vote};
+use super::generate::{self, Base, Ceremony, FaultKind, Generate, OwnVotes, PrfKeys, ShareSecret, SignedMessage, Vote};
 use super::redistribute::{self, Dealings, Redistribute, SubshareMessage};
 use crate::base::id::{Digest, Epoch, NodeId, Threshold};
 use crate::base::identity::PublicKey;
@@ -19,6 +20,7 @@ use crate::base::wire::WireError;
 use crate::crypto::group::Ed25519;
 use crate::crypto::group::testing::{generation, identity, key_of, nodes, release};
 use crate::format::v1::certificate::CertificateCore;
+use crate::model::pieces::Pieces;
 use crate::model::purpose::KeyPurpose;
 use crate::testing::node;
 
@@ -48,7 +50,7 @@ fn rng() -> ChaCha20Rng {
 }
 
 fn keys() -> BTreeMap<NodeId, PublicKey> {
-    (1..=5).map(|number| (node(number), identity(node(number)).public())).collect()
+    (1..=15).map(|number| (node(number), identity(node(number)).public())).collect()
 }
 
 fn ceremony() -> Ceremony {
@@ -61,14 +63,25 @@ fn flip_last(bytes: &[u8]) -> Zeroizing<Vec<u8>> {
     flipped
 }
 
-/// Runs a DKG in which each node has its own seed. `cheat` is a sender and a receiver, who gets another contribution.
-fn generate(seeds: [u64; 3], cheat: Option<(u16, u16)>) -> Result<Sharing, Vec<(FaultKind, Vec<NodeId>)>> {
-    let ceremony = ceremony();
+type Faults = Vec<(FaultKind, Vec<NodeId>)>;
+
+fn generate(seeds: [u64; 3], cheat: Option<(u16, u16)>) -> Result<Sharing, Faults> {
+    generate_with(&ceremony(), PrfKeys::One, seeds, cheat)
+}
+
+/// Runs a DKG in which each node has its own seed. `cheat` is a sender and a receiver, who gets another secret.
+fn generate_with(
+    ceremony: &Ceremony,
+    prf_keys: PrfKeys,
+    seeds: impl IntoIterator<Item = u64>,
+    cheat: Option<(u16, u16)>,
+) -> Result<Sharing, Faults> {
+    let keys = keys();
     let mut machines = BTreeMap::new();
     let mut queue = VecDeque::new();
     for (me, seed) in ceremony.roster.iter().copied().zip(seeds) {
-        let start = generate::Start { ceremony: ceremony.clone(), me, keys: keys(), own: OwnVotes::default() };
-        let started = Generate::start_with(start, true, &identity(me), &mut ChaCha20Rng::seed_from_u64(seed));
+        let start = generate::Start { ceremony: ceremony.clone(), me, keys: keys.clone(), own: OwnVotes::default() };
+        let started = Generate::start_with(start, prf_keys, &identity(me), &mut ChaCha20Rng::seed_from_u64(seed));
         let (machine, step) = started.unwrap();
         machines.insert(me, machine);
         queue.extend(release(step).1.into_iter().map(|effect| (me, effect)));
@@ -103,19 +116,36 @@ fn generated() -> Sharing {
 
 /// Moves a key to nodes 3 to 5, while node 1 changes the subshares that it sends. Also returns the log.
 fn reshare(key: &Sharing, cheat: impl Fn(&[u8]) -> Zeroizing<Vec<u8>>) -> (Sharing, Dealings) {
-    let base = Some(Base { core: key.core.digest(), dealers: nodes(&[1, 2, 3]) });
-    let roster = nodes(&[3, 4, 5]);
-    let ceremony = Ceremony { holders: roster.clone(), roster, epoch: Epoch::new(2).unwrap(), base, ..ceremony() };
+    let relay = |from, _, honest: &[u8]| if from == node(1) { cheat(honest) } else { Zeroizing::new(honest.to_vec()) };
+    reshare_to(key, &nodes(&[3, 4, 5]), &key.core.pieces(), relay)
+}
+
+/// Moves a key to a roster that gets these pieces. `relay` sees each subshare with its sender and its receiver.
+fn reshare_to(
+    key: &Sharing,
+    roster: &[NodeId],
+    pieces: &Pieces,
+    mut relay: impl FnMut(NodeId, NodeId, &[u8]) -> Zeroizing<Vec<u8>>,
+) -> (Sharing, Dealings) {
+    let ceremony = Ceremony {
+        roster: roster.to_vec(),
+        holders: roster.to_vec(),
+        threshold: key.core.threshold,
+        epoch: key.core.epoch.next().unwrap(),
+        base: Some(Base { core: key.core.digest(), dealers: key.shares.keys().copied().collect() }),
+        ..ceremony()
+    };
+    let keys = keys();
     let mut machines = BTreeMap::new();
     let mut queue = VecDeque::new();
     let mut rng = rng();
-    for me in keys().into_keys() {
+    for &me in BTreeSet::from_iter(key.shares.keys().chain(roster)) {
         let share = key.shares.get(&me).and_then(|share| ShareSecret::from_bytes(&share.to_bytes()));
         let ceremony = ceremony.clone();
         let base = key.core.clone();
         let own = OwnVotes::default();
-        let start = redistribute::Start { ceremony, base, me, keys: keys(), own, share };
-        let (machine, step) = Redistribute::start(start, &identity(me), &mut rng).unwrap();
+        let start = redistribute::Start { ceremony, base, me, keys: keys.clone(), own, share };
+        let (machine, step) = Redistribute::start_with(start, pieces.clone(), &identity(me), &mut rng).unwrap();
         machines.insert(me, machine);
         queue.extend(release(step).1.into_iter().map(|effect| (me, effect)));
     }
@@ -125,8 +155,7 @@ fn reshare(key: &Sharing, cheat: impl Fn(&[u8]) -> Zeroizing<Vec<u8>>) -> (Shari
         let mut inputs = Vec::new();
         match effect {
             redistribute::Effect::Send { to, message } => {
-                let honest = Zeroizing::new(message.subshare.expose().to_vec());
-                let subshare = ShareSecret::from_bytes(&if from == node(1) { cheat(&honest) } else { honest }).unwrap();
+                let subshare = ShareSecret::from_bytes(&relay(from, to, message.subshare.expose())).unwrap();
                 let cluster = &ceremony.cluster;
                 let digest = message.ceremony;
                 let bound = message.commitments;
@@ -135,7 +164,7 @@ fn reshare(key: &Sharing, cheat: impl Fn(&[u8]) -> Zeroizing<Vec<u8>>) -> (Shari
                 inputs.push((to, redistribute::Input::Message { from, message }));
             }
             redistribute::Effect::Deal(vote) => {
-                log.take(&ceremony, &key.core, &vote, key_of).unwrap();
+                log.take_with(&ceremony, &key.core, pieces, &vote, key_of).unwrap();
                 inputs.extend(machines.keys().map(|to| (*to, redistribute::Input::Log(log.clone()))));
             }
             redistribute::Effect::Stage { core, secret } => drop(staged.insert(from, (core, secret))),
@@ -147,7 +176,7 @@ fn reshare(key: &Sharing, cheat: impl Fn(&[u8]) -> Zeroizing<Vec<u8>>) -> (Shari
             queue.extend(release(advance.step).1.into_iter().map(|effect| (to, effect)));
         }
     }
-    assert_eq!(staged.len(), 3);
+    assert_eq!(staged.len(), roster.len());
     (Sharing::of(staged), log)
 }
 
@@ -188,7 +217,7 @@ fn escrow(
 /// A dealer with a valid share, which gives every recipient the same false words.
 fn false_dealer(key: &Sharing, number: u16) -> impl Fn(NodeId, (&Recipients, Threshold)) -> Option<Dealing> {
     move |dealer, (recipients, threshold)| {
-        let share = ShareSecret::new(key.shares[&dealer].expose()).with_prf(&[[9; 32]; 2]);
+        let share = ShareSecret::new(key.shares[&dealer].expose()).with_pieces(&[[9; 32]; 2]);
         Dealing::for_holders(&key.core, dealer, &share, recipients, threshold, &mut rng())
             .filter(|_| dealer == node(number))
     }
@@ -234,7 +263,9 @@ fn no_custodian_has_the_prf_key_and_one_honest_holder_suffices_to_restore_it() {
     let key = generated();
     for cheater in [1, 2, 3] {
         let backup = escrow(&key, TO_CUSTODIANS, false_dealer(&key, cheater)).unwrap();
-        assert!(backup.shares.values().all(|share| share.prf().len() == 2 && !share.prf().contains(&key.prf_key())));
+        assert!(
+            backup.shares.values().all(|share| share.pieces().len() == 2 && !share.pieces().contains(&key.prf_key()))
+        );
         assert_eq!(escrow(&backup, TO_HOLDERS, |_, _| None).unwrap().prf_key(), key.prf_key());
         // The directories of stopped nodes.
         assert_eq!(escrow(&key, TO_HOLDERS, false_dealer(&key, cheater)).unwrap().prf_key(), key.prf_key());
@@ -252,8 +283,16 @@ fn a_restore_never_goes_on_without_the_prf_key() {
         let bare = |dealer: NodeId, (recipients, threshold): (&Recipients, Threshold)| {
             let share = ShareSecret::new(from.shares[&dealer].expose());
             assert!(way.0(&from.core, (dealer, &share), (recipients, threshold), &mut rng()).is_none());
-            Dealing::with_prf(&from.core, dealer, &share, recipients, threshold, |_| &[], &mut rng())
-                .filter(|_| dealer == node(2))
+            Dealing::with_pieces(
+                &from.core,
+                dealer,
+                &share,
+                recipients,
+                threshold,
+                vec![Default::default(); recipients.keys.len()],
+                &mut rng(),
+            )
+            .filter(|_| dealer == node(2))
         };
         assert_eq!(escrow(from, way, bare).err(), Some(vec![node(2)]));
     }
@@ -264,7 +303,7 @@ fn a_message_beyond_its_size_is_not_parsed() {
     let too_large = ["the size of a Generate message", "the size of a subshare message"].map(WireError::Invalid);
     for excess in [0, 1] {
         let generation = vec![0; generate::message::MESSAGE_BYTES + excess];
-        let subshare = vec![0; redistribute::vote::RSA_MESSAGE_BYTES + excess];
+        let subshare = vec![0; redistribute::vote::LARGEST_MESSAGE_BYTES + excess];
         let errors = [SignedMessage::from_bytes(&generation).err(), SubshareMessage::from_bytes(&subshare).err()];
         assert_eq!(errors.map(|error| too_large.contains(&error.unwrap())), [excess > 0; 2]);
     }

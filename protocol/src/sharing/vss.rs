@@ -102,7 +102,7 @@ pub(super) fn keeps_secret(base: &CertificateCore, dealt: &Commitments, t: Thres
     base.key.suite() != KeySuite::Rsa || Sharing::of(base).and_then(|base| base.check_secret_kept(dealt, t)).is_ok()
 }
 
-/// The certificate core that a dealing set yields.
+/// The certificate core that a dealing set yields, without its pieces.
 ///
 /// # Errors
 /// As [`arithmetic::result`].

@@ -2,6 +2,7 @@
 
 mod doctor;
 mod due;
+pub(crate) mod margins;
 mod members;
 mod operation;
 mod safeguards;
@@ -359,7 +360,7 @@ pub struct KeyStatus {
     pub version: KeyVersion,
     /// The version's state.
     pub state: KeyState,
-    /// The number of holders required to use the version.
+    /// The number of holders required to use the version. For a `derive` version with seats that exceeds its threshold.
     pub threshold: Threshold,
     /// The nodes that hold a share.
     pub holders: Vec<NodeId>,

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks evaluation.json and envelope.json against docs/spec/, with no code in common with Symbolon.
+"""Checks evaluation.json, envelope.json and seats.json against docs/spec/, with no code in common with Symbolon.
 
 The curve arithmetic is written out, slowly and in variable time: this is a reference, not a library.
 Needs the `cryptography` package.
@@ -11,6 +11,7 @@ import io
 import json
 import sys
 from functools import reduce
+from itertools import combinations
 from pathlib import Path
 from typing import Any
 
@@ -251,6 +252,31 @@ def check_envelope(vectors: Json) -> int:
     return len(outputs)
 
 
+def check_seats(vector: Json) -> int:
+    """Checks who holds which PRF key, the certificate's extension, and an output. Returns the number of keys."""
+    holders, tolerance = vector["holders"], vector["tolerance"]
+    held = [iter(holder["prf_keys"]) for holder in holders]
+    keys = []
+    for lacking in sorted(combinations(range(len(holders)), tolerance), key=lambda seats: seats[::-1]):
+        (key,) = {next(own) for seat, own in enumerate(held) if seat not in lacking}
+        keys.append(bytes.fromhex(key))
+    if any(list(own) for own in held) or len(set(keys)) < len(keys):
+        sys.exit("a seat has a key that it must lack")
+
+    seating = bytes([1, len(holders), tolerance]) + u32(len(holders))
+    seating += b"".join(holder["node"].to_bytes(2, "big") + bytes([seat]) for seat, holder in enumerate(holders))
+    seating += u32(len(keys)) + b"".join(h("sha256", "prf/commitment", key) for key in keys)
+    extensions = b"\x01\x02" + framed(seating)
+    same(extensions + bytes(-len(extensions) % 32), bytes.fromhex(vector["extensions"]))
+
+    point = hash_to_point(vector, "derive", vector["derive_path"].encode(), b"")
+    product = mul(number(bytes.fromhex(vector["secret"])), point)
+    values = b"".join(h("sha256", "prf/value", key, ristretto(point)) for key in keys)
+    output = h("sha256", "evaluate/hybrid-output", ristretto(point), ristretto(product), values)
+    same(output, bytes.fromhex(vector["output"]))
+    return len(keys)
+
+
 def load(name: str) -> Json:
     vectors: Json = json.loads(Path(__file__).with_name(name).read_text(encoding="utf-8"))
     return vectors
@@ -282,6 +308,7 @@ def main() -> None:
         same(shared, sender.exchange(X25519PublicKey.from_public_bytes(bytes.fromhex(case["x25519_public_key"]))))
     print(f"{sum(map(len, vectors.values()))} vectors agree")
     print(f"{check_envelope(load('envelope.json'))} outputs of an envelope agree")
+    print(f"{check_seats(load('seats.json'))} keys of seats agree")
 
 
 if __name__ == "__main__":

@@ -15,7 +15,9 @@ use symbolon_node::core::Evaluated;
 use symbolon_node::core::types::{Lane, Transport as _};
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::{ErrorCode, Refusal};
-use symbolon_protocol::evaluate::{Call, Contribution, Flaw, Item, Operation, Output, Session, logged_context};
+use symbolon_protocol::evaluate::{
+    Call, Ciphertext, Contribution, Flaw, Item, Operation, Output, Session, logged_context,
+};
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, NodeId, SigningSession};
 use symbolon_protocol::internal::envelope::needs_envelope;
 use symbolon_protocol::peer::{EvaluateAnswer, PeerCall};
@@ -136,11 +138,13 @@ pub(crate) struct Question {
     pub(crate) item: Item,
     /// The operation that a crafted request names in place of the true one.
     pub(crate) disguise: Option<Operation>,
+    /// The ciphertext that the output is to open.
+    pub(crate) ciphertext: Option<Ciphertext>,
 }
 
 impl Question {
     pub(crate) const fn new(key: KeyId, version: Option<KeyVersion>, operation: Operation, item: Item) -> Self {
-        Self { key, version, operation, item, disguise: None }
+        Self { key, version, operation, item, disguise: None, ciphertext: None }
     }
 }
 

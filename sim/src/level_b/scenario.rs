@@ -22,6 +22,7 @@ mod retired;
 mod rights;
 mod rsa_cheaters;
 mod rsa_generation;
+mod seats;
 mod shares;
 mod slow_disks;
 mod spoilers;
@@ -247,6 +248,10 @@ scenarios! {
     BrokenCurveRsa("broken-curve-rsa") => strict::play_rsa();
     /// A cluster becomes strict while a node is down. That node follows, and so does a new one.
     StrictSwitch("strict-switch") => strict::play_switch();
+    /// Seats move among seven nodes while newcomers crash, and a holder then tells every lie about envelopes.
+    Seats("seats") => seats::play(None);
+    /// Planted bug: a machine that has had a seat is enrolled again, so the cluster takes it for a new one.
+    ForgetsSeats("forgets-seats") => seats::play(Some(Bug::ForgetsSeats)), fails with checks::ONE_SEAT;
 }
 
 impl Scenario {

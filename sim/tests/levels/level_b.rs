@@ -296,6 +296,12 @@ fn false_prf_values_cause_no_undecryptable_ciphertext() {
 }
 
 #[test]
+fn seats_move_and_no_node_has_two() {
+    play(Scenario::Seats.seed(0)).hash();
+    is_caught(Scenario::ForgetsSeats, 1);
+}
+
+#[test]
 fn bugs_around_reply_keys_and_prf_keys_are_found() {
     for scenario in
         [Scenario::TrustsOnePrf, Scenario::NeverAsksEveryone, Scenario::LeaksReplyKey, Scenario::ExposesPrfKeys]

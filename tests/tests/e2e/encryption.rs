@@ -6,6 +6,7 @@ mod files;
 mod post_quantum;
 mod residue;
 mod rewrap;
+mod seats;
 
 use symbolon_tests::{Cluster, Shell, skip};
 

@@ -66,6 +66,7 @@ page_tests! {
     logins: "docs/logins.md",
     payloads: "docs/payloads.md",
     post_quantum: "docs/post-quantum.md",
+    seats: "docs/seats.md",
     releasing: "docs/releasing.md",
     secrets: "docs/secrets.md",
     ssh: "docs/ssh.md",

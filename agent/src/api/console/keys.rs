@@ -69,11 +69,11 @@ fn row(key: &VerifiedKey, in_use: Option<&[KeyVersion]>, health: Option<&Health>
     let shown = view.current.and_then(|number| view.version(number)).or(view.latest());
     let in_use = in_use.into_iter().flatten().filter_map(|number| view.version(*number));
     let worst = health.and_then(|health| {
-        in_use.min_by_key(|version| usable(version, health).checked_signed_diff(version.threshold.get()))
+        in_use.min_by_key(|version| usable(version, health).checked_signed_diff(needed(key, version)))
     });
     [
         key_link(&view.name),
-        worst.map_or_else(|| text("-"), |version| margin(version, health)),
+        worst.map_or_else(|| text("-"), |version| margin(key, version, health)),
         text(kind(key)),
         optional(shown.map(|version| version.state)),
         optional(shown.map(|version| version.number)),
@@ -101,11 +101,17 @@ fn usable(version: &VersionView, Health { status, problems, .. }: &Health) -> us
     status.nodes.iter().filter(|node| node.reachable && holds(node.id) && !is_stopped(node.id)).count()
 }
 
-fn margin(version: &VersionView, health: Option<&Health>) -> Cell {
+/// The holders that a version needs to sign, or for its existing data.
+fn needed(key: &VerifiedKey, version: &VersionView) -> usize {
+    let seated = key.holders_needed(version.number).filter(|needed| needed.to_attack_without_curve > 1);
+    seated.map_or(version.threshold.get(), |needed| needed.to_read)
+}
+
+fn margin(key: &VerifiedKey, version: &VersionView, health: Option<&Health>) -> Cell {
     let has_shares = version.shares.is_some() && !matches!(version.state, KeyState::Destroying | KeyState::Destroyed);
     health
         .filter(|_| has_shares)
-        .map_or_else(|| text("-"), |health| cell::margin(usable(version, health), version.threshold.get()))
+        .map_or_else(|| text("-"), |health| cell::margin(usable(version, health), needed(key, version)))
 }
 
 pub(super) async fn one(client: &Client, query: &Query, health: impl Future<Output = Result<Health, Error>>) -> Page {
@@ -230,8 +236,8 @@ fn versions(client: &Client, key: &VerifiedKey, health: Option<&Health>) -> Sect
         Some([
             text(cell::version_ranges(run.iter().map(|version| version.number))),
             text(format!("{}{}", first.state, reason.unwrap_or_default())),
-            margin(first, health),
-            text(first.threshold.get()),
+            margin(key, first, health),
+            text(needed(key, first)),
             nodes(client, &first.roster),
             nodes(client, &stale(first)),
             moment(first.created_ms),

@@ -10,6 +10,7 @@ use symbolon_protocol::backup::{BATCH, VersionId};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, Name, NodeId};
 use symbolon_protocol::internal::backup::{Dealings, DealingsFile, Offer, WrittenDealings, complete_dealers};
+use symbolon_protocol::internal::seats::dealers_needed;
 use symbolon_protocol::membership::Followed;
 use symbolon_protocol::request::ServiceCommand;
 
@@ -283,7 +284,7 @@ impl Service<'_> {
         let core = &part.certificate.core;
         let dealers = part.dealings.len();
         let stored = self.best_set(&id, custody.digest()).map_or(0, |set| set.dealers.len());
-        if dealers >= complete_dealers(core) || (dealers >= core.threshold.get() && dealers > stored) {
+        if dealers >= complete_dealers(core) || (dealers >= dealers_needed(core) && dealers > stored) {
             return Some(Dealings { session: collection.backup, custody: custody.clone(), part });
         }
         self.postpone_degraded(&part, stored, collection);

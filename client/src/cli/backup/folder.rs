@@ -19,6 +19,7 @@ use symbolon_protocol::internal::backup::{
     Chain, CustodianKey, Dealer, Dealings, DealingsFile, Dealt, HandoverWriter, INDEX_BYTES, LaterChanges, Seat,
     StateFile, handover_header,
 };
+use symbolon_protocol::internal::seats::TooFewSeats;
 use symbolon_protocol::internal::strict::{Assurance, Strictness, Vouched, Vouchers, chain_vouchers};
 use symbolon_protocol::suite::KeySuite;
 
@@ -219,12 +220,14 @@ impl<'a> Opened<'a> {
         mut self,
         (invitation, fingerprint): (&Vouched<Invitation>, &ClusterId),
         (identity, without): (Identity, &[Name]),
+        seats: TooFewSeats,
         files: Vec<StateFile>,
         out: &Output,
     ) -> Done {
         let accepted = invitation.accept(fingerprint, &self.cluster());
-        let accepted =
-            accepted.map_err(|refusal| Error::from(refusal).with_hint("ask the new cluster's administrators"))?;
+        let accepted = accepted
+            .map_err(|refusal| Error::from(refusal).with_hint("ask the new cluster's administrators"))?
+            .with_seats(seats);
         accepted.check_source(self.assurance())?;
         let identity = &as_listed(identity, self.chain.custodians());
         let key = CustodianKey::new(identity);

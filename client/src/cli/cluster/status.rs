@@ -114,10 +114,14 @@ async fn show(
                 key.name.clone(),
                 key.version.to_string(),
                 key.state.to_owned(),
-                of(key.threshold),
+                with_writing(of(key.threshold), key.needed_to_write.map(|needed| needed.to_string())),
                 of(key.holders),
                 of(key.usable),
-                if key.state == KeyState::Pending.name() { dash() } else { format!("{:+}", key.margin) },
+                if key.state == KeyState::Pending.name() {
+                    dash()
+                } else {
+                    with_writing(format!("{:+}", key.margin), key.write_margin.map(|margin| format!("{margin:+}")))
+                },
                 key.shares_age_seconds.map_or_else(dash, |seconds| parse::format_age(seconds.saturating_mul(1000))),
                 list(&key.stale_names),
                 if key.open_epochs.is_empty() { dash() } else { "not yet erased".to_owned() },
@@ -154,6 +158,14 @@ async fn show(
         });
     }
     Ok(())
+}
+
+/// A cell of the table of keys, with the value for encryption if that has its own.
+fn with_writing(reading: String, writing: Option<String>) -> String {
+    match writing {
+        Some(writing) => format!("{reading} ({writing} to write)"),
+        None => reading,
+    }
 }
 
 /// What the table leaves out, in words.

@@ -19,6 +19,7 @@ pub(super) mod outputs;
 pub(super) mod parse;
 pub(super) mod post_quantum;
 pub(super) mod runtime;
+pub(super) mod seats;
 pub(super) mod transfer;
 
 pub(super) use symbolon_client::describe::{payload, rules};

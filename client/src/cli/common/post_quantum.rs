@@ -57,28 +57,58 @@ pub(crate) async fn resistant_versions(client: &Client, key: &VerifiedKey) -> Re
     Ok(numbers.filter(|number| key.is_post_quantum(*number) && !exposed.contains_key(number)).collect())
 }
 
-/// After a node has left: warns of the keys that are no longer post-quantum, since resharing them looks like the cure.
+/// The versions in use that a lost node has exposed, or that have lost a seat.
+pub(crate) async fn weakened_versions(client: &Client, key: &VerifiedKey) -> Result<BTreeSet<KeyVersion>, Error> {
+    let mut versions = BTreeSet::from_iter(client.exposed_versions(key).await?.into_keys());
+    let seats = client.seats(key).await?.into_iter();
+    versions.extend(seats.filter(|(_, history)| history.has_lost_seats()).map(|(number, _)| number));
+    versions.retain(|number| is_in_use(key, *number));
+    Ok(versions)
+}
+
+fn is_in_use(key: &VerifiedKey, number: KeyVersion) -> bool {
+    key.view.version(number).is_some_and(|version| key.purpose().maintains(version.state))
+}
+
+/// After a node has left: warns of the post-quantum keys that this has weakened, since resharing them looks like the cure.
 pub(crate) async fn warn_of_exposed(context: &Context, client: &Client) {
-    match exposed_keys(client).await {
-        Ok(keys) if keys.is_empty() => {}
-        Ok(keys) => context.out.warn(&format!(
+    let Ok(Weakened { exposed, with_lost_seats }) = Weakened::read(client).await else {
+        return context.out.warn("run `symbolon report algorithms` to see whether a post-quantum key needs a rotation");
+    };
+    if !exposed.is_empty() {
+        context.out.warn(&format!(
             "a lost node held versions of these keys, which are no longer post-quantum, even after a resharing: {}. Run \
-             `symbolon key rotate KEY` for each; `symbolon report algorithms` has the further steps",
-            first_of(keys.iter())
-        )),
-        Err(_) => context.out.warn("run `symbolon report algorithms` to see whether a post-quantum key needs a rotation"),
+             `symbolon key rotate --all --exposed`; `symbolon report algorithms` has the further steps",
+first_of(exposed.iter())));
+    }
+    if !with_lost_seats.is_empty() {
+        context.out.warn(&format!(
+            "a lost node had a seat of these keys, so an attacker who breaks the curve needs one holder less, even \
+             after a resharing: {}. Run `symbolon key rotate --all --exposed`",
+            first_of(with_lost_seats.iter())
+        ));
     }
 }
 
-async fn exposed_keys(client: &Client) -> Done<Vec<Name>> {
-    let mut names = Vec::new();
-    for key in keys::all(&client.with_confirmed_lists(), &BTreeMap::new(), None).await? {
-        let is_in_use = |number| key.view.version(number).is_some_and(|version| key.purpose().maintains(version.state));
-        if client.exposed_versions(&key).await?.into_keys().any(is_in_use) {
-            names.push(key.view.name);
+/// The keys that have [`weakened_versions`].
+#[derive(Default)]
+struct Weakened {
+    exposed: Vec<Name>,
+    with_lost_seats: Vec<Name>,
+}
+
+impl Weakened {
+    async fn read(client: &Client) -> Done<Self> {
+        let mut weakened = Self::default();
+        for key in keys::all(&client.with_confirmed_lists(), &BTreeMap::new(), None).await? {
+            if client.exposed_versions(&key).await?.into_keys().any(|number| is_in_use(&key, number)) {
+                weakened.exposed.push(key.view.name);
+            } else if !weakened_versions(client, &key).await?.is_empty() {
+                weakened.with_lost_seats.push(key.view.name);
+            }
         }
+        Ok(weakened)
     }
-    Ok(names)
 }
 
 /// Whether the cluster setting `post-quantum` is on. A cluster below state version 3 has no settings.

@@ -26,6 +26,7 @@ use crate::cli::common::holders::warn_if_fragile;
 use crate::cli::common::out::{Done, Stop, first_of};
 use crate::cli::common::parse::rfc3339;
 use crate::cli::common::post_quantum::note_broken_curve;
+use crate::cli::common::seats;
 use crate::cli::keys::generation;
 
 /// Between two looks for the report of a backup service.
@@ -196,12 +197,14 @@ impl NewKey {
             Command::Key(KeyCommand::CreateWithRules { rules, post_quantum, no_backup, .. }) => {
                 (rules, post_quantum, no_backup, None)
             }
+            Command::Key(KeyCommand::CreateWithSeats { rules, no_backup, .. }) => (rules, true, no_backup, None),
             Command::Key(KeyCommand::CreateRsa { size, rules, no_backup, .. }) => (rules, false, no_backup, Some(size)),
             _ => (DeletionRules::default(), false, false, None),
         };
         (name, tags, policy, asked.new_kind()) == (&self.name, &self.tags, &self.policy, self.kind)
             && options
                 == (self.options.deletion, self.options.post_quantum, self.options.no_backup, self.options.rsa_size)
+            && asked.quantum_threshold() == self.options.quantum_threshold
             && body.context.get(ATTRIBUTE) == custodians.as_ref()
             && self.holders.holders.is_none_or(|count| count == plan.roster.len())
             && self.holders.threshold.is_none_or(|threshold| threshold == plan.threshold.get())
@@ -304,6 +307,7 @@ async fn create(context: &Context, client: &Client, key: &NewKey) -> Done {
         note_broken_curve(context, client, KeySuite::Rsa, false);
     } else {
         let created = creator.create_key_with(name, *kind, new, *options).await?;
+        seats::advise(&context.out, &created.key, created.version, options.quantum_threshold);
         note_broken_curve(context, client, kind.suite(), created.key.is_post_quantum(created.version));
     }
     if earlier.is_some() {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cli::common::clients::GivenKey;
+use symbolon_client::HoldersNeeded;
 use symbolon_client::mounts::{Engine, Mount};
 use symbolon_client::settings::Setting;
 use symbolon_client::{
@@ -14,6 +15,7 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{ClusterId, KeyVersion, NodeId};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::internal::config::{Configuration, KeyConfiguration};
+use symbolon_protocol::internal::strict::Strictness;
 use symbolon_protocol::membership::Membership;
 use symbolon_protocol::request::Role;
 use symbolon_protocol::state::log_key::LOG_KEY;
@@ -25,6 +27,7 @@ use super::payload::Payload;
 use super::rules::interval;
 use crate::cli::common::out::Done;
 use crate::cli::common::parse::format_duration;
+use crate::cli::common::{keys, seats};
 
 /// All that a plan compares a file with.
 pub(super) struct Cluster {
@@ -35,6 +38,9 @@ pub(super) struct Cluster {
     pub(super) keys: BTreeMap<Name, KeyConfiguration>,
     /// The size of each RSA key's current version.
     pub(super) rsa_bits: BTreeMap<Name, u32>,
+    /// What it takes to attack and to use the current version of each `encrypt` and `derive` key.
+    pub(super) holders_needed: BTreeMap<Name, HoldersNeeded>,
+    pub(super) strictness: Strictness,
     pub(super) membership: Membership,
     /// The identity of the client that asks.
     pub(super) caller: PublicKey,
@@ -71,6 +77,13 @@ impl Cluster {
             }
             keys.insert(key.name.clone(), key);
         }
+        let mut holders_needed = BTreeMap::new();
+        if keys.values().any(|key| key.id.purpose().can_be_post_quantum()) {
+            for key in keys::all(&client.with_confirmed_lists(), &BTreeMap::new(), None).await? {
+                let needed = key.view.current.and_then(|current| key.holders_needed(current));
+                holders_needed.extend(needed.map(|needed| (key.view.name, needed)));
+            }
+        }
         let membership = Membership::clone(&client.members());
         let removed = client.without_fallback().removed_clients().await?;
         let suspended = client.suspended_clients().await?;
@@ -81,6 +94,8 @@ impl Cluster {
             configuration,
             keys,
             rsa_bits,
+            holders_needed,
+            strictness: client.trust().strictness(),
             membership,
             caller: client.identity(),
             removed,
@@ -148,6 +163,22 @@ impl Cluster {
         clients.map(|(name, _)| name).collect()
     }
 
+    /// Adds comments to the text of [`Cluster::to_file`], which say what each key's thresholds mean.
+    pub(super) fn explain(&self, text: &str) -> Result<String, toml_edit::TomlError> {
+        let mut document: toml_edit::DocumentMut = text.parse()?;
+        for (name, needed) in &self.holders_needed {
+            let section = document
+                .get_mut("keys")
+                .and_then(toml_edit::Item::as_table_mut)
+                .and_then(|keys| keys.get_mut(name.as_str()));
+            if let Some(section) = section.and_then(toml_edit::Item::as_table_mut) {
+                let [attack, work] = seats::outcome(*needed, self.strictness);
+                section.decor_mut().set_prefix(format!("\n# {attack}\n# {work}\n"));
+            }
+        }
+        Ok(document.to_string())
+    }
+
     /// The file whose plan is empty.
     pub(super) fn to_file(&self) -> File {
         let Configuration { access, settings, classes, mounts, .. } = &self.configuration;
@@ -157,7 +188,12 @@ impl Cluster {
         let section = |key: &KeyConfiguration| {
             // For the same reason, an imported key has no size here.
             let bits = self.rsa_bits.get(&key.name).copied().filter(|_| key.id.origin() == KeyOrigin::Generated);
-            (key.name.to_string(), file::Key { bits, ..key_section(key) })
+            let needed = self
+                .holders_needed
+                .get(&key.name)
+                .and_then(|needed| i64::try_from(needed.to_attack_without_curve).ok());
+            let quantum_threshold = needed.filter(|count| *count > 1).map(file::QuantumThreshold::Number);
+            (key.name.to_string(), file::Key { bits, quantum_threshold, ..key_section(key) })
         };
         let no_defaults =
             Defaults { log_key: Some(self.has_key(LOG_KEY)), secrets_key: Some(false), ..Defaults::default() };

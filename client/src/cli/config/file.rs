@@ -195,6 +195,9 @@ pub(super) struct Key {
     pub(super) holders: Option<usize>,
     /// Whether its versions resist a quantum computer; for the purposes "encrypt" and "derive".
     pub(super) post_quantum: Option<bool>,
+    /// Holders that an attacker who breaks the curve must need, or "auto". It implies `post_quantum`. Each one above 1
+    /// makes encryption and derivation need one more holder. Default: 1, and "auto" in a strict cluster.
+    pub(super) quantum_threshold: Option<QuantumThreshold>,
     /// The key's class, whose rules it gets unless `rules` overrides them.
     #[schemars(extend("enum" = KeyClass::ALL.map(KeyClass::name)))]
     pub(super) class: Option<String>,
@@ -245,6 +248,22 @@ pub(super) struct Rules {
 pub(super) enum Limit {
     Number(i64),
     Text(String),
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged, expecting = "a number or \"auto\" is expected")]
+pub(super) enum QuantumThreshold {
+    Number(i64),
+    Text(String),
+}
+
+impl std::fmt::Display for QuantumThreshold {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Number(count) => count.fmt(f),
+            Self::Text(text) => text.fmt(f),
+        }
+    }
 }
 
 pub(super) fn schema() -> schemars::Schema {

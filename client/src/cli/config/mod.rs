@@ -106,8 +106,9 @@ fn internal(error: impl ToString) -> Error {
 
 async fn show(context: &Context, out: Option<&Path>) -> Done {
     let out = context.outputs().optional(out)?.filter(|out| !out.is_stdout() || !context.out.is_json());
-    let file = Cluster::read(&context.client(BARRIER_DEADLINE).await?).await?.to_file();
-    let text = toml::to_string(&file).map_err(internal)?;
+    let cluster = Cluster::read(&context.client(BARRIER_DEADLINE).await?).await?;
+    let file = cluster.to_file();
+    let text = cluster.explain(&toml::to_string(&file).map_err(internal)?).map_err(internal)?;
     match out {
         Some(out) if out.is_stdout() => return out.write(text.as_bytes()),
         // A file that people have written and commented is never replaced.

@@ -9,7 +9,7 @@ mod encrypt;
 mod json;
 mod mac;
 mod rewrap;
-mod secret;
+pub(super) mod secret;
 
 use clap::Subcommand;
 

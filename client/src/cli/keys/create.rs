@@ -24,7 +24,7 @@ use crate::cli::common::names::node_names;
 use crate::cli::common::out::{Done, Stop, usage};
 use crate::cli::common::parse::{self, When, tag_map};
 use crate::cli::common::post_quantum::{check_post_quantum, note_broken_curve};
-use crate::cli::common::{self, keys};
+use crate::cli::common::{self, keys, seats};
 
 /// Pause between two looks at a key that is being made.
 const LOOK: Duration = Duration::from_millis(250);
@@ -142,6 +142,7 @@ pub(super) async fn create(
     let started = Instant::now();
     let created = watched(context, &client, (&name, suite), client.create_key_with(&name, kind, key, options)).await?;
     print_finished(context, &client, &Finished::from(&created), started)?;
+    seats::advise(&context.out, &created.key, created.version, options.quantum_threshold);
     if is_undecided {
         context.out.note(&match coverage::of_key(&client, &name).await.is_some_and(|key| key.included) {
             true => format!("key `{name}` is included in backups"),
@@ -240,6 +241,7 @@ pub(super) fn print_finished(context: &Context, client: &Client, created: &Finis
         bits: certified.public_key.rsa_bits(),
         generation_threshold: created.key.rsa_generation_threshold(version),
         post_quantum: certified.core.is_post_quantum(),
+        holders_needed: created.key.holders_needed(version).map(Into::into),
         public_key: signs.then(|| certified.public_key.to_string()),
         threshold: shown.threshold.get(),
         holders: node_names(client, &shown.roster),
@@ -261,7 +263,13 @@ pub(super) fn print_finished(context: &Context, client: &Client, created: &Finis
         context.out.line(&format!("public key {public_key}"))?;
     }
     let verb = if signs { "signs" } else { "works" };
-    context.out.line(&format!("{verb} with any {threshold} of {}", holders.join(", ")))?;
+    match certified.core.seats() {
+        Some(_) => context.out.line(&format!("held by {}", holders.join(", ")))?,
+        None => context.out.line(&format!("{verb} with any {threshold} of {}", holders.join(", ")))?,
+    }
+    if let Some(needed) = created.key.holders_needed(version) {
+        seats::outcome(needed, client.trust().strictness()).iter().try_for_each(|line| context.out.line(line))?;
+    }
     context.out.note(&format!("done in {milliseconds:.0} ms"));
     note_broken_curve(context, client, view.id.suite(), made.post_quantum);
     Ok(())

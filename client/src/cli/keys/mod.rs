@@ -41,6 +41,7 @@ use crate::cli::common::context::Context;
 use crate::cli::common::holders::Degraded;
 use crate::cli::common::out::Done;
 use crate::cli::common::parse;
+use crate::cli::common::seats::QuantumOptions;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -64,6 +65,8 @@ pub(crate) enum Command {
         /// Make every version of an encrypt or derive key resist a quantum computer
         #[arg(long)]
         post_quantum: bool,
+        #[command(flatten)]
+        quantum: QuantumOptions,
         #[command(flatten)]
         degraded: Degraded,
         #[command(flatten)]
@@ -151,11 +154,12 @@ pub(crate) enum Command {
 
 pub(crate) async fn run(context: &Context, command: Command) -> Done {
     match command {
-        Command::Create { key, purpose, suite, rsa, no_backup, post_quantum, degraded, deletion } => {
+        Command::Create { key, purpose, suite, rsa, no_backup, post_quantum, quantum, degraded, deletion } => {
             let mut options = CreateOptions::default();
             options.no_backup = no_backup;
             options.rsa_size = rsa.bits;
-            options.post_quantum = post_quantum;
+            options.post_quantum = post_quantum || quantum.quantum_threshold.is_some();
+            options.quantum_threshold = quantum.quantum_threshold;
             options.deletion = deletion.rules();
             options.allow_degraded = degraded.allow_degraded;
             create::create(context, key, (purpose, suite), options, rsa).await

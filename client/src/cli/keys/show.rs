@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_client::{Client, KeyOrigin, KeyPurpose, Name, VerifiedKey};
 use symbolon_protocol::id::{KeyVersion, NodeId};
+use symbolon_protocol::internal::seats::SeatHistory;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::controls::ControlsView;
 use symbolon_protocol::state::records::Trigger;
@@ -18,7 +19,7 @@ use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::keys::{self, kind};
 use crate::cli::common::names::node_names;
 use crate::cli::common::out::{Done, Out};
-use crate::cli::common::{holders, parse, rules};
+use crate::cli::common::{holders, parse, rules, seats};
 
 pub(super) async fn show(context: &Context, name: &Name, version: Option<KeyVersion>) -> Done {
     let client = context.client(DEADLINE).await?;
@@ -33,19 +34,35 @@ pub(super) async fn show(context: &Context, name: &Name, version: Option<KeyVers
         key.view.versions.retain(|shown| shown.number == version);
     }
     let (backup, known) = tokio::join!(coverage::of_key(&client, name), controls(context, &client, &key));
-    let exposed = exposed_versions(context, &client, &key).await;
+    let losses = Losses::of(context, &client, &key).await;
     let generating = Generating::of(&client, &key).await?;
     if context.out.is_json() {
         let document = &json::Key::new(&client, &key, known.as_ref())
             .with_deletion(deletion.as_ref().map(Summary::json))
             .with_earlier_signing(earlier)
             .with_generation(&client, generating.as_ref())
-            .with_exposed(&exposed);
+            .with_seats(&client, &losses.seats)
+            .with_exposed(&losses.exposed);
         return context.out.json(&backup::json::With { document, backup });
     }
-    print_key(context, &client, &key, known.as_ref(), deletion.as_ref(), &exposed, generating.as_ref())?;
+    print_key(context, &client, &key, known.as_ref(), deletion.as_ref(), &losses, generating.as_ref())?;
     earlier.iter().try_for_each(|rule| context.out.line(&earlier::line(rule)))?;
     backup.iter().flat_map(coverage::key_lines).try_for_each(|line| context.out.line(&line))
+}
+
+/// What lost nodes have cost the post-quantum versions of a key.
+struct Losses {
+    exposed: BTreeMap<KeyVersion, Vec<String>>,
+    seats: BTreeMap<KeyVersion, SeatHistory>,
+}
+
+impl Losses {
+    async fn of(context: &Context, client: &Client, key: &VerifiedKey) -> Self {
+        let seats = client.seats(key).await.inspect_err(|error| {
+            context.out.warn(&format!("cannot tell whether a version has lost a seat: {error}"));
+        });
+        Self { exposed: exposed_versions(context, client, key).await, seats: seats.unwrap_or_default() }
+    }
 }
 
 /// The names of the former members that may know the PRF key of each version.
@@ -66,7 +83,7 @@ fn print_key(
     key: &VerifiedKey,
     known: Option<&ControlsView>,
     deletion: Option<&Summary>,
-    exposed: &BTreeMap<KeyVersion, Vec<String>>,
+    losses: &Losses,
     generating: Option<&Generating>,
 ) -> Done {
     let out = &context.out;
@@ -105,7 +122,7 @@ fn print_key(
                 "  senders' public key: `symbolon key export-public {} --version {} --format age`",
                 view.name, version.number
             ))?,
-            Some(_) if let Some(nodes) = exposed.get(&version.number) => out.line(&format!(
+            Some(_) if let Some(nodes) = losses.exposed.get(&version.number) => out.line(&format!(
                 "  no longer post-quantum: {} may know its symmetric key; rotate, move its data, and delete this version",
                 nodes.join(", ")
             ))?,
@@ -126,7 +143,16 @@ fn print_key(
             out.line(&format!("  generating {}: {}", generation::terms(client, job), generation::describe(job)))?;
         }
         let holders = node_names(client, &version.roster).join(", ");
-        out.line(&format!("  any {} of {holders}", version.threshold))?;
+        let history = losses.seats.get(&version.number);
+        match history {
+            Some(_) => out.line(&format!("  held by {holders}"))?,
+            None => out.line(&format!("  any {} of {holders}", version.threshold))?,
+        }
+        let needed = key.holders_needed(version.number).filter(|_| purpose.maintains(version.state));
+        let outcome = needed.into_iter().flat_map(|needed| seats::outcome(needed, client.trust().strictness()));
+        for line in outcome.chain(history.and_then(|history| seats::loss(client, history))) {
+            out.line(&format!("  {line}"))?;
+        }
         if let Some(ms) = version.expires_ms {
             out.line(&format!("  expires {}", parse::rfc3339(ms)))?;
         }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use symbolon_protocol::id::{KeyId, KeyVersion, Name, NodeId};
+use symbolon_protocol::internal::seats::SeatHistory;
 use symbolon_protocol::kind::KeyOrigin;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::limits::PAGE_ITEMS;
@@ -53,6 +54,8 @@ pub struct Version {
     pub is_post_quantum: bool,
     /// Whether it did, until a node that held it was lost.
     pub is_exposed: bool,
+    /// The holders that an attacker needs who breaks the curve, and has the keys of every lost node.
+    pub quantum_margin: usize,
 }
 
 impl Key {
@@ -79,7 +82,10 @@ impl Key {
     async fn of(client: &Client, key: VerifiedKey) -> Result<Self, Error> {
         let made = key.view.versions.iter().filter(|version| version.state != KeyState::Failed);
         let exposed = client.exposed_versions(&key).await?;
-        let versions = made.map(|version| Version::of(&key, version, exposed.contains_key(&version.number))).collect();
+        let seats = client.seats(&key).await?;
+        let version =
+            |view: &VersionView| Version::of(&key, view, exposed.contains_key(&view.number), seats.get(&view.number));
+        let versions = made.map(version).collect();
         let maintained = client.maintained_versions(&key).await?;
         let view = key.view;
         let payload = view.policy.content.name();
@@ -97,7 +103,8 @@ impl Key {
 }
 
 impl Version {
-    fn of(key: &VerifiedKey, view: &VersionView, is_exposed: bool) -> Self {
+    fn of(key: &VerifiedKey, view: &VersionView, is_exposed: bool, seats: Option<&SeatHistory>) -> Self {
+        let is_post_quantum = key.is_post_quantum(view.number) && !is_exposed;
         let holders =
             view.shares.iter().flat_map(|shares| shares.holders.iter().filter(|node| !shares.stale.contains(node)));
         Self {
@@ -112,8 +119,9 @@ impl Version {
             generation_threshold: key.rsa_generation_threshold(view.number),
             holders: holders.copied().collect(),
             has_open_epoch: view.shares.as_ref().is_some_and(|shares| !shares.open().is_empty()),
-            is_post_quantum: key.is_post_quantum(view.number) && !is_exposed,
+            is_post_quantum,
             is_exposed,
+            quantum_margin: seats.map_or(is_post_quantum.into(), SeatHistory::margin),
         }
     }
 }

@@ -10,6 +10,7 @@ use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::membership::Membership;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::purpose::KeyPurpose;
+use symbolon_protocol::request::QuantumThreshold;
 use symbolon_protocol::request::{
     Action, Command, DeletionRules, KeyCeremony, KeyCommand, KeyPolicy, RosterPlan, Suite, VersionSelector,
 };
@@ -74,6 +75,9 @@ pub struct CreateOptions {
     /// Whether every version resists a quantum computer, whatever the cluster's settings. Needs the purpose `encrypt` or `derive`, and
     /// state version 3.
     pub post_quantum: bool,
+    /// How many holders an attacker who breaks the curve must need. It implies `post_quantum`, and needs state version
+    /// 5. By default it is 1, and in a strict cluster [`QuantumThreshold::Auto`]. This is a preview.
+    pub quantum_threshold: Option<QuantumThreshold>,
     /// The size of an RSA key; by default 3072 bits. A key of another suite has none.
     pub rsa_size: Option<RsaSize>,
     /// The key that the agent's new key succeeds or accompanies, and whose access it gets. Needs state version 3.
@@ -91,8 +95,22 @@ pub struct RotateOptions {
     pub allow_degraded: bool,
     /// As [`CreateOptions::post_quantum`], for the new version and every later one.
     pub post_quantum: bool,
+    /// As [`CreateOptions::quantum_threshold`], for the new version and every later one. By default it is not lowered.
+    pub quantum_threshold: Option<QuantumThreshold>,
     /// The size of an RSA key's new version; by default the smallest that is no weaker than the current version.
     pub rsa_size: Option<RsaSize>,
+}
+
+impl CreateOptions {
+    pub(crate) const fn asks_post_quantum(&self) -> bool {
+        self.post_quantum || self.quantum_threshold.is_some()
+    }
+}
+
+impl RotateOptions {
+    pub(crate) const fn asks_post_quantum(&self) -> bool {
+        self.post_quantum || self.quantum_threshold.is_some()
+    }
 }
 
 /// What kind of key to make: a [`KeyPurpose`], or the [`KeySuite`] of a signing key.
@@ -234,12 +252,15 @@ impl Client {
         name: &Name,
         KeyKind(kind): KeyKind,
         key: NewKey,
-        CreateOptions { deletion: rules, no_backup, parent, post_quantum, .. }: CreateOptions,
+        CreateOptions { deletion: rules, no_backup, parent, post_quantum, quantum_threshold, .. }: CreateOptions,
     ) -> Result<Created, Error> {
         let started = Instant::now();
         let may_degrade = key.ceremony.is_none();
         let action = key.into_action(name);
-        let command = if rules == DeletionRules::default() && !no_backup && parent.is_none() && !post_quantum {
+        let command = if let Some(quantum_threshold) = quantum_threshold {
+            KeyCommand::CreateWithSeats { purpose: kind.purpose(), quantum_threshold, rules, no_backup, parent, action }
+                .into()
+        } else if rules == DeletionRules::default() && !no_backup && parent.is_none() && !post_quantum {
             kind.create_command(action)
         } else {
             KeyCommand::CreateWithRules {
@@ -312,8 +333,11 @@ impl Client {
         deletion::check_rotatable(&shown.view)?;
         let key = Trust::certified_id(shown)?;
         let action = Action::RotateKey { plan, expires_ms: options.expires_ms };
-        let command: Command =
-            if options.post_quantum { KeyCommand::RotatePostQuantum(action).into() } else { action.into() };
+        let command: Command = match options.quantum_threshold {
+            Some(quantum_threshold) => KeyCommand::RotateWithSeats { quantum_threshold, action }.into(),
+            None if options.post_quantum => KeyCommand::RotatePostQuantum(action).into(),
+            None => action.into(),
+        };
         let prepared = self.prepare_for(command, key, VersionSelector::Active)?;
         let id = prepared.id;
         let mut committed = self.commit_version(prepared, key, name).await.map_err(suggest_degraded)?;

@@ -140,11 +140,11 @@ impl Client {
         name: &Name,
         private: &PrivateKey,
         plan: RosterPlan,
-        RotateOptions { expires_ms, allow_degraded, post_quantum, rsa_size, .. }: RotateOptions,
+        options @ RotateOptions { expires_ms, allow_degraded, rsa_size, .. }: RotateOptions,
     ) -> Result<Imported, Error> {
         let key = self.show_key(name).await?;
         refuse_size(rsa_size)?;
-        if post_quantum || key.suite() != KeySuite::Rsa || key.suite() != private.public_key().suite() {
+        if options.asks_post_quantum() || key.suite() != KeySuite::Rsa || key.suite() != private.public_key().suite() {
             let has = key.suite();
             let given = private.public_key().suite();
             let message = format!("key `{name}` has suite {has}, and the file {given}: only RSA keys rotate by import");
@@ -215,10 +215,10 @@ impl Client {
         name: &Name,
         private: &'a PrivateKey,
         key: NewKey,
-        CreateOptions { deletion: rules, no_backup, post_quantum, parent, rsa_size, .. }: CreateOptions,
+        options @ CreateOptions { deletion: rules, no_backup, parent, rsa_size, .. }: CreateOptions,
     ) -> Result<(Terms<'a>, ImportCommand), Error> {
         refuse_size(rsa_size)?;
-        if post_quantum || parent.is_some() {
+        if options.asks_post_quantum() || parent.is_some() {
             return Err(Error::new(
                 ErrorCode::InvalidArgument,
                 "an imported key is not post-quantum, and has no parent",

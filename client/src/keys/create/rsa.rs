@@ -73,7 +73,7 @@ impl Client {
         key: NewKey,
         options: CreateOptions,
     ) -> Result<PendingVersion, Error> {
-        refuse_other_options(options.allow_degraded, options.post_quantum)?;
+        refuse_other_options(options.allow_degraded, options.asks_post_quantum())?;
         self.check_generates_rsa(&key.plan).await?;
         let CreateOptions { deletion: rules, no_backup, parent, rsa_size, .. } = options;
         let size = rsa_size.unwrap_or_default();
@@ -106,7 +106,7 @@ impl Client {
         options: RotateOptions,
     ) -> Result<PendingVersion, Error> {
         check_has_size(key.suite())?;
-        refuse_other_options(options.allow_degraded, options.post_quantum)?;
+        refuse_other_options(options.allow_degraded, options.asks_post_quantum())?;
         deletion::check_rotatable(&key.view)?;
         self.check_generates_rsa(&plan).await?;
         let id = Trust::certified_id(key)?;
@@ -247,7 +247,7 @@ impl Client {
         asked: &NewKey,
         options: CreateOptions,
     ) -> Result<Option<KeyVersion>, Error> {
-        refuse_other_options(options.allow_degraded, options.post_quantum)?;
+        refuse_other_options(options.allow_degraded, options.asks_post_quantum())?;
         let key = match self.peek_key(name).await {
             Ok(key) if key.view.current.is_none() => key,
             // A client may be allowed to create keys that it cannot see.
@@ -278,7 +278,7 @@ impl Client {
         plan: &RosterPlan,
         options: RotateOptions,
     ) -> Result<Option<KeyVersion>, Error> {
-        refuse_other_options(options.allow_degraded, options.post_quantum)?;
+        refuse_other_options(options.allow_degraded, options.asks_post_quantum())?;
         self.resumable(key, next_size(key, options), (plan, options.expires_ms)).await
     }
 

@@ -5,8 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::future::join_all;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{KeyVersion, Name, NodeId};
+use symbolon_protocol::internal::seats::SeatHistory;
 use symbolon_protocol::request::{KeyCommand, VersionSelector};
 use symbolon_protocol::state::controls::ControlsView;
+use symbolon_protocol::state::view::VersionView;
 
 use crate::base::error::Error;
 use crate::keys::lifecycle::states::KeyChange;
@@ -67,6 +69,19 @@ impl Client {
                 .collect()),
             exposed => exposed,
         }
+    }
+
+    /// The history of the seats of each version that has them.
+    #[doc(hidden)]
+    pub async fn seats(&self, key: &VerifiedKey) -> Result<BTreeMap<KeyVersion, SeatHistory>, Error> {
+        let has_seats = |version: &VersionView| {
+            key.any_certified(version.number).is_some_and(|certified| certified.core.seats().is_some())
+        };
+        if !key.view.versions.iter().any(has_seats) {
+            return Ok(BTreeMap::new());
+        }
+        let request = self.prepare_for(KeyCommand::ShowSeats, key.view.id, VersionSelector::All)?;
+        self.query_majority("history of the seats", request).await
     }
 
     /// Makes holders refuse every version below this one. Nothing is lost: the minimum can be lowered again.

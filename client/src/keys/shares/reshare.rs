@@ -164,7 +164,10 @@ impl Client {
         let (key, number) = self.target(name, version).await?;
         let shown = key.view.version(number).ok_or_else(|| no_version(name, number))?;
         let holders = self.holders_now(&key, shown).await?;
-        Ok(roster::plan_move(&holders, &self.membership_for(options).await.members, options)?)
+        let has_seats = key.any_certified(number).is_some_and(|certified| certified.core.seats().is_some());
+        let threshold = options.threshold.or(has_seats.then(|| holders.threshold.get()));
+        let options = PlanOptions { threshold, ..options.clone() };
+        Ok(roster::plan_move(&holders, &self.membership_for(&options).await.members, &options)?)
     }
 
     /// Waits until new shares are certified. `told` is called repeatedly with the running operation, or with `None`
@@ -301,7 +304,9 @@ impl Client {
             return Err(self.too_few(ErrorCode::BelowThreshold, &message, (present(holders), threshold.get()), absent));
         }
         let n = plan.roster.len();
-        let needed = plan.roster.len().min(plan.threshold.get() + 1);
+        let seated = key.any_certified(version).filter(|certified| certified.core.seats().is_some());
+        let writers = seated.map_or(0, |certified| certified.core.holders_needed().to_write);
+        let needed = plan.roster.len().min(writers.max(plan.threshold.get() + 1));
         let reached = present(&plan.roster);
         if reached < needed {
             let message =

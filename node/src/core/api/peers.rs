@@ -33,7 +33,7 @@ use crate::core::lock;
 use crate::core::types::{Lane, Platform};
 
 const MAX_DKG_CALL_BYTES: usize = message::MESSAGE_BYTES + 8;
-const MAX_SUBSHARE_CALL_BYTES: usize = vote::RSA_MESSAGE_BYTES + 8;
+const MAX_SUBSHARE_CALL_BYTES: usize = vote::LARGEST_MESSAGE_BYTES + 8;
 
 pub(crate) struct PeerRouter<P: Platform> {
     cx: Arc<NodeContext<P>>,

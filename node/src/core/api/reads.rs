@@ -17,13 +17,12 @@ use symbolon_protocol::internal::pki::{PkiCommand, PkiOperation};
 use symbolon_protocol::internal::rsa_generation::{GenerationStatus, staged_size};
 use symbolon_protocol::internal::strict::StrictCommand;
 use symbolon_protocol::internal::{Query, is_known_at};
-use symbolon_protocol::readiness::ProblemView;
 use symbolon_protocol::request::{
     Action, BackupCommand, CatalogCommand, ClientCommand, Command, ImportCommand, KeyCommand, LeaseCommand,
     LoginCommand, Path, RestoreCommand, SecretCommand, ServiceCommand, SessionCommand, SignedRequest, UsageCommand,
 };
 use symbolon_protocol::state::records::ClientRecord;
-use symbolon_protocol::state::view::{DoctorView, ExplainView, KeyView, MembersView, OperationView, StatusView};
+use symbolon_protocol::state::view::{DoctorView, ExplainView, KeyView, MembersView, OperationView};
 use symbolon_protocol::state::{
     Viewer, ceremonies, classes, controls, foresee, policies, principals, proposals, records, unknown_client, view,
 };
@@ -38,6 +37,7 @@ use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::dealing::Dealing;
 use crate::core::dealing::attempts::Attempts;
 use crate::core::dealing::imports::Imports;
+use crate::core::health::StatusReport;
 use crate::core::health::{Doctor, EventFeed, Health, StatusReporter};
 use crate::core::holder::Holder;
 use crate::core::holder::evaluation::Evaluations;
@@ -227,7 +227,7 @@ impl<P: Platform> Reads<P> {
         &self,
         request: &SignedRequest,
         with_keys: bool,
-    ) -> Result<(StatusView, Vec<ProblemView>), Refusal> {
+    ) -> Result<StatusReport, Refusal> {
         let query = self.admit(request).await?;
         self.status.report(&self.viewer(&query)?, with_keys).await
     }

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, Name, NodeId};
 use symbolon_protocol::internal::backup::Exposure;
+use symbolon_protocol::internal::seats::{SeatHistory, WriteMargin, can_keep_seats};
 use symbolon_protocol::internal::{earlier, lacks_ml_dsa_keys, prf_key_exposed_to};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::limits;
@@ -34,6 +35,10 @@ pub(crate) const KEYS_PER_YIELD: usize = 128;
 pub(crate) struct Sharing {
     pub(crate) version: KeyVersion,
     pub(crate) threshold: usize,
+    /// The holders needed to use existing data, or to sign. With seats that can exceed the threshold.
+    to_read: usize,
+    /// The holders needed to protect new data.
+    to_write: usize,
     /// The nodes believed to have a usable share; none during a DKG or erasure.
     pub(crate) holders: Vec<NodeId>,
     /// The nodes of the roster that lack a current share.
@@ -46,7 +51,11 @@ impl Sharing {
         let holds =
             |node: &NodeId| core.is_some_and(|core| core.holders.contains(node)) && !record.stale.contains(node);
         let (holders, stale) = core.iter().flat_map(|core| &core.roster).copied().partition(holds);
-        Self { version: record.number, threshold: record.threshold.get(), holders, stale }
+        let threshold = record.threshold.get();
+        let needed = core.map(|core| core.holders_needed());
+        let to_read = needed.map_or(threshold, |needed| needed.to_read);
+        let to_write = needed.map_or(threshold, |needed| needed.to_write);
+        Self { version: record.number, threshold, to_read, to_write, holders, stale }
     }
 }
 
@@ -80,6 +89,9 @@ pub(crate) struct KeySummary {
     pub(crate) lacks_ml_dsa_keys: bool,
     /// Whether a former member may know the PRF key of a post-quantum version that is maintained.
     pub(crate) has_exposed_prf_key: bool,
+    /// The fewest holders that an attacker without the curve still needs, among the maintained versions that have lost
+    /// a seat and are not exposed.
+    pub(crate) seat_margin: Option<usize>,
     pub(crate) exposure: Exposure,
 }
 
@@ -175,9 +187,16 @@ pub(super) struct Ranked<'a> {
     pub(super) margin: i64,
     pub(super) key: &'a KeySummary,
     version: KeyVersion,
+    /// The margin of the current version for encryption, if that needs more holders than decryption.
+    pub(super) write: Option<WriteMargin>,
 }
 
 impl Ranked<'_> {
+    /// The lower of the margins for reading and for writing.
+    fn lowest(&self) -> i64 {
+        self.write.map_or(self.margin, |write| write.margin().min(self.margin))
+    }
+
     pub(super) fn to_margin(&self) -> Margin {
         Margin { margin: self.margin, key: self.key.name.clone(), version: self.version }
     }
@@ -247,12 +266,16 @@ impl<P: Platform> KeyInventory<P> {
         let count = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
         keys.filter_map(move |key| {
             let serving = if key.name.as_str() == LOG_KEY { &for_log_key } else { &for_keys };
-            let margin = |sharing: &Sharing| {
-                let usable = sharing.holders.iter().filter(|node| serving.contains(node)).count();
-                (count(usable) - count(sharing.threshold), Reverse(sharing.version))
-            };
+            let usable = |sharing: &Sharing| sharing.holders.iter().filter(|node| serving.contains(node)).count();
+            let margin =
+                |sharing: &Sharing| (count(usable(sharing)) - count(sharing.to_read), Reverse(sharing.version));
             let (margin, Reverse(version)) = key.sharings.iter().map(margin).min()?;
-            Some(Ranked { margin, key, version })
+            let current = key
+                .sharings
+                .iter()
+                .find(|sharing| sharing.version == key.version && sharing.to_write > sharing.to_read);
+            let write = current.map(|sharing| WriteMargin::new(sharing.to_write, usable(sharing)));
+            Some(Ranked { margin, key, version, write })
         })
     }
 
@@ -265,7 +288,7 @@ impl<P: Platform> KeyInventory<P> {
             ranked.push(one);
             pace.spend(1).await;
         }
-        sort_lowest(&mut ranked, limits::MARGIN_KEYS, |one| (!one.key.is_maintained, one.margin, &one.key.name));
+        sort_lowest(&mut ranked, limits::MARGIN_KEYS, |one| (!one.key.is_maintained, one.lowest(), &one.key.name));
         ranked
     }
 
@@ -318,6 +341,7 @@ impl<P: Platform> KeyInventory<P> {
         let purpose = id.purpose();
         let mut sharings = Vec::new();
         let mut has_exposed_prf_key = false;
+        let mut seat_margins = Vec::new();
         if purpose.protects_data() {
             let mut versions = records::versions(&self.cx.tables(), &id)?;
             // A later one is staged, and protects nothing yet.
@@ -329,8 +353,11 @@ impl<P: Platform> KeyInventory<P> {
             };
             for version in versions.iter().filter(|version| purpose.maintains(version.state) || is_pending(version)) {
                 sharings.push(Sharing::of(version, true));
-                has_exposed_prf_key |=
-                    purpose.maintains(version.state) && prf_key_exposed_to(&self.cx.tables(), version)?.is_some();
+                if purpose.maintains(version.state) {
+                    has_exposed_prf_key |= prf_key_exposed_to(&self.cx.tables(), version)?.is_some();
+                    let history = SeatHistory::of(&self.cx.tables(), version)?.filter(SeatHistory::has_lost_seats);
+                    seat_margins.extend(history.map(|history| history.margin()).filter(|margin| *margin > 0));
+                }
             }
         }
         let is_maintained = purpose.maintains(state) || !sharings.is_empty();
@@ -361,7 +388,7 @@ impl<P: Platform> KeyInventory<P> {
         let can_generate = key.id.suite() != KeySuite::Rsa || RsaSize::check_shape(record.threshold, nodes).is_ok();
         let has_stopped_rotating = state == KeyState::Active
             && key.policy.rotate_every_ms.is_some()
-            && (record.rotate_ms.is_none() || !can_generate);
+            && (record.rotate_ms.is_none() || !can_generate || !can_keep_seats(&record));
         let facts = KeyFacts::of_version(&self.cx.tables(), key, &record)?;
         Ok(Some(KeySummary {
             id,
@@ -379,6 +406,7 @@ impl<P: Platform> KeyInventory<P> {
             needs_rotation: purpose.protects_data() && record.state == KeyState::Rotated,
             lacks_ml_dsa_keys,
             has_exposed_prf_key,
+            seat_margin: seat_margins.into_iter().min(),
             exposure: Exposure::of(&self.cx.tables(), &id, custody)?,
         }))
     }

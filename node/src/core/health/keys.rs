@@ -1,6 +1,6 @@
 //! The health of the keys that one reader may see.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_protocol::date::DAY_MS;
 use symbolon_protocol::id::{KeyVersion, Name};
@@ -32,6 +32,8 @@ pub(super) struct Expired {
 pub(super) struct KeyHealth {
     /// The margins of the keys in use, in the order of `KeyInventory::by_margin`.
     pub(super) margins: Vec<Margin>,
+    /// In the same order, the margins for encryption of the keys that need more holders for that than to decrypt.
+    pub(super) write_margins: Vec<(Name, i64)>,
     /// How many keys expire within their warning period.
     pub(super) expiring: usize,
     /// Soonest first.
@@ -42,6 +44,8 @@ pub(super) struct KeyHealth {
     pub(super) lacks_ml_dsa_keys: BTreeSet<Name>,
     /// The keys with a post-quantum version whose PRF key a former member may know.
     pub(super) exposed_prf_keys: BTreeSet<Name>,
+    /// The keys that have lost a seat, by the number of holders that an attacker without the curve still needs.
+    pub(super) lost_seats: BTreeMap<usize, BTreeSet<Name>>,
     pub(super) backup: BackupHealth,
 }
 
@@ -54,11 +58,15 @@ impl KeyHealth {
             let name = || key.name.clone();
             if key.is_in_use(now_ms) {
                 health.margins.push(ranked.to_margin());
+                health.write_margins.extend(ranked.write.map(|write| (name(), write.margin())));
                 health.stopped_rotating.extend(key.has_stopped_rotating.then(name));
                 health.lacks_ml_dsa_keys.extend(key.lacks_ml_dsa_keys.then(name));
             }
             health.needs_rotation.extend(key.needs_rotation.then(name));
             health.exposed_prf_keys.extend(key.has_exposed_prf_key.then(name));
+            if let Some(margin) = key.seat_margin {
+                health.lost_seats.entry(margin).or_default().insert(name());
+            }
             health.expiring += usize::from(key.is_expiring(now_ms));
             let upcoming = key.warnings(now_ms).into_iter();
             health.upcoming.extend(upcoming.map(|(at_ms, text)| Upcoming { at_ms, key: name(), text }));
@@ -76,8 +84,12 @@ impl KeyHealth {
     pub(super) fn problems(&self, now_ms: u64) -> Vec<Problem> {
         let with =
             |wanted: fn(i64) -> bool| self.margins.iter().filter(move |m| wanted(m.margin)).map(|m| m.key.clone());
+        let writing = |wanted: fn(i64) -> bool| {
+            self.write_margins.iter().filter(move |(_, margin)| wanted(*margin)).map(|(key, _)| key.clone())
+        };
         let stopped = format!(
-            "automatic rotation has stopped at {SCHEDULED_VERSIONS} versions, or because its holders cannot generate RSA"
+            "automatic rotation has stopped at {SCHEDULED_VERSIONS} versions, or because its holders cannot generate RSA \
+             or keep its quantum threshold"
         );
         let shared = [
             Problem::new(Condition::KeysBelowThreshold, "too few holders can serve: the key cannot be used")
@@ -85,6 +97,14 @@ impl KeyHealth {
                 .of_keys(with(|margin| margin < 0)),
             Problem::new(Condition::KeysAtThreshold, "no holder to spare: with one less the key cannot be used")
                 .of_keys(with(|margin| margin == 0)),
+            Problem::new(Condition::KeysCannotWrite, "too few holders can serve: the key encrypts nothing new")
+                .failing_if(true)
+                .of_keys(writing(|margin| margin < 0)),
+            Problem::new(
+                Condition::KeysAtWriteMargin,
+                "no holder to spare: with one less the key encrypts nothing new",
+            )
+            .of_keys(writing(|margin| margin == 0)),
             Problem::new(Condition::RotationStopped, stopped).of_keys(self.stopped_rotating.iter().cloned()),
             Problem::new(Condition::NeedsRotation, "no version serves new data")
                 .of_keys(self.needs_rotation.iter().cloned()),
@@ -109,6 +129,21 @@ impl KeyHealth {
             let weight = u64::from(at_ms.saturating_sub(now_ms) <= DAY_MS);
             dated(Problem { weight, ..Problem::new(Condition::KeyDue, text.as_str()) }, key, *at_ms)
         });
-        shared.into_iter().chain(self.backup.problems()).chain(expired).chain(upcoming).flatten().collect()
+        let lost_seats = self.lost_seats.iter().map(|(margin, keys)| {
+            let holders = if *margin == 1 { "holder" } else { "holders" };
+            let detail = format!(
+                "a lost node had a seat: with its keys and a broken curve, an attacker needs {margin} more {holders}"
+            );
+            Problem { subject: margin.to_string(), ..Problem::new(Condition::SeatsLost, detail) }
+                .of_keys(keys.iter().cloned())
+        });
+        shared
+            .into_iter()
+            .chain(lost_seats)
+            .chain(self.backup.problems())
+            .chain(expired)
+            .chain(upcoming)
+            .flatten()
+            .collect()
     }
 }

@@ -29,7 +29,7 @@ pub(crate) use self::events::EventFeed;
 use self::findings::Findings;
 use self::inventory::KeyInventory;
 use self::readiness::Readiness;
-pub(crate) use self::status::StatusReporter;
+pub(crate) use self::status::{StatusReport, StatusReporter};
 use self::vitals::VitalsReader;
 use super::audit::Audit;
 use super::consensus::Consensus;

@@ -141,6 +141,9 @@ fn keys(out: &mut Exposition, vitals: &Vitals, key_series: usize) {
     let shown = vitals.keys.margins.iter().take(key_series).map(|key| (vec![key.key.to_string()], key.margin));
     let help = "Holders that a key's worst version can lose and still be used. Only the lowest margins are exported, up to key_series.";
     out.many(("symbolon_key_margin", "gauge", help), &["key"], shown);
+    let shown = vitals.keys.write_margins.iter().take(key_series).map(|(key, margin)| (vec![key.to_string()], *margin));
+    let help = "Holders that a key with seats can lose and still encrypt. Only the lowest margins are exported, up to key_series.";
+    out.many(("symbolon_key_write_margin", "gauge", help), &["key"], shown);
 }
 
 fn backup(out: &mut Exposition, health: &BackupHealth) {

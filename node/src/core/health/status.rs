@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use symbolon_protocol::blame::Proofs;
 use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::id::Threshold;
 use symbolon_protocol::id::{KeyVersion, NodeId};
+use symbolon_protocol::internal::seats::WriteMargins;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::limits;
 use symbolon_protocol::peer::PeerStatus;
@@ -23,6 +25,14 @@ use crate::core::types::Platform;
 
 /// The most problems about the dates of single keys that a status lists.
 const MAX_DATED: usize = 20;
+
+/// The reply to `symbolon status`.
+pub(crate) struct StatusReport {
+    pub(crate) status: StatusView,
+    /// The health conditions that hold.
+    pub(crate) problems: Vec<ProblemView>,
+    pub(crate) write_margins: WriteMargins,
+}
 
 /// Builds the replies to `symbolon status`, `member list` and `blame show`.
 pub(crate) struct StatusReporter<P: Platform> {
@@ -47,11 +57,7 @@ impl<P: Platform> StatusReporter<P> {
         Arc::new(Self { cx, members, peers, replica, lease, inventory, vitals, blames })
     }
 
-    pub(crate) async fn report(
-        &self,
-        viewer: &Viewer<'_>,
-        with_keys: bool,
-    ) -> Result<(StatusView, Vec<ProblemView>), Refusal> {
+    pub(crate) async fn report(&self, viewer: &Viewer<'_>, with_keys: bool) -> Result<StatusReport, Refusal> {
         let mut vitals = self.vitals.without_keys().await?;
         let summaries = if with_keys { self.inventory.keys().await? } else { Arc::default() };
         let ranked = self.inventory.by_margin(&summaries, &vitals.stopped()).await;
@@ -78,7 +84,9 @@ impl<P: Platform> StatusReporter<P> {
             all_counted,
             warnings,
         };
-        Ok((status, problems))
+        let shown = visible.iter().take(limits::STATUS_KEYS);
+        let write_margins = shown.filter_map(|ranked| Some((ranked.key.name.clone(), ranked.write?))).collect();
+        Ok(StatusReport { status, problems, write_margins })
     }
 
     /// The keys that a client may see, and whether all were examined. Policies are slow, so if they must be evaluated for each key, only
@@ -173,11 +181,14 @@ impl<P: Platform> StatusReporter<P> {
         let shares = version.shares.as_ref();
         let holds = |node: &NodeId| shares.is_some_and(|shares| !shares.stale.contains(node));
         let usable = |node: &NodeId| has_shares(version.state) && holds(node) && self.peers.is_reachable(*node);
+        let seated =
+            version.certificate.as_ref().map(|certificate| &certificate.core).filter(|core| core.seats().is_some());
+        let needed = seated.and_then(|core| Threshold::new(core.holders_needed().to_read, limits::ROSTER_NODES));
         Some(KeyStatus {
             name: key.name.clone(),
             version: version.number,
             state: version.state,
-            threshold: version.threshold,
+            threshold: needed.unwrap_or(version.threshold),
             holders: version.roster.clone(),
             usable: version.roster.iter().copied().filter(usable).collect(),
             stale: shares.map(|shares| shares.stale.clone()).unwrap_or_default(),

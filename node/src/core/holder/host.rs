@@ -127,10 +127,9 @@ impl<P: Platform> Host for NodeHost<P> {
     fn share(&self, core: &CertificateCore) -> Result<Zeroizing<[u8; 32]>, Refusal> {
         Ok(Zeroizing::new(*self.unseal(core)?.expose()))
     }
-    fn prf_key(&self, core: &CertificateCore) -> Result<Zeroizing<[u8; 32]>, Refusal> {
-        let missing =
-            || Refusal::new(ErrorCode::StorageFailed, format!("a share of `{}` lacks its PRF key", core.name));
-        self.unseal(core)?.prf_key(core).map(|key| Zeroizing::new(*key)).ok_or_else(missing)
+    fn prf_keys(&self, core: &CertificateCore) -> Result<Zeroizing<Vec<[u8; 32]>>, Refusal> {
+        let missing = || Refusal::new(ErrorCode::StorageFailed, format!("a share of `{}` lacks a PRF key", core.name));
+        self.unseal(core)?.prf_keys(core, self.cx.me).map(|keys| Zeroizing::new(keys.to_vec())).ok_or_else(missing)
     }
     fn append(&self, body: Body<'_>, decision: &Decision<'_>) -> Result<(), Refusal> {
         match body {

@@ -14,7 +14,7 @@ use crate::format::v1::certificate::{CertificateCore, KeyCertificate};
 pub use crate::format::v2::backup::{Manifest, Receipt};
 use crate::format::v2::backup::{Origin, RECEIPT, SNAPSHOT_BYTES, VersionId, unverified};
 use crate::sharing::escrow::custodian::{Custodian, Custody};
-use crate::sharing::escrow::dealing::{Dealing, Resharing, Target};
+use crate::sharing::escrow::dealing::{Dealing, Resharing, Target, dealers_needed};
 use crate::sharing::escrow::envelope::OpeningKey;
 use crate::sharing::generate::ShareSecret;
 use crate::state::backup::snapshot::{Lineage, SavedKey, Snapshot};
@@ -87,7 +87,7 @@ pub(super) fn check_voters(
 pub struct Part {
     /// The certificate of the epoch that was dealt.
     pub certificate: KeyCertificate,
-    /// Each holder's dealing. A backup file has exactly as many as the version's threshold.
+    /// Each holder's dealing. A backup file has as many as the version's threshold, and more if it has seats.
     pub dealings: BTreeMap<NodeId, Dealing>,
 }
 crate::wire_struct!(Part { certificate, dealings });
@@ -273,7 +273,10 @@ impl<'a> VerifiedArchive<'a> {
         if version.is_none_or(|version| version.public_key != core.public_key) {
             return unverified(format!("{} is not the one in the snapshot", part.label()));
         }
-        let sharing = part.resharing().result(&self.target).map_err(|bad| self.blame(part, &bad))?;
+        if part.dealings.len() < dealers_needed(core) {
+            return Err(self.blame(part, &[]));
+        }
+        let sharing = part.resharing().result_in_custody(&self.target).map_err(|bad| self.blame(part, &bad))?;
         if sharing.threshold != self.custody.threshold {
             return unverified(format!("{} was dealt with another threshold than the custodians have", part.label()));
         }

@@ -20,7 +20,7 @@ use crate::format::v5::statement::{SetSummary, VoterStatement};
 use crate::format::v5::strictness::Strictness;
 use crate::format::v5::vouched::{Vouched, put_leading, take_leading};
 use crate::sharing::escrow::custodian::{Custodian, Custody};
-use crate::sharing::escrow::dealing::{BadDealers, Resharing, Target};
+use crate::sharing::escrow::dealing::{BadDealers, Resharing, Target, dealers_needed};
 use crate::sharing::escrow::envelope::{OpeningKey, SealingKey};
 use crate::sharing::generate::ShareSecret;
 use crate::sharing::vss::Vss;
@@ -212,7 +212,7 @@ impl Dealings {
         }
         let is_sound = part.dealings.iter().all(|(dealer, dealing)| dealing.is_sound(core, *dealer, custody.threshold));
         if custody.check().is_err()
-            || part.dealings.len() < core.threshold.get()
+            || part.dealings.len() < dealers_needed(core)
             || !is_sound
             || part.is_spoiled(custody)
         {
@@ -304,8 +304,8 @@ impl<'a> CustodianKey<'a> {
         bad.map(|(dealer, _)| *dealer).collect()
     }
 
-    /// The custodians' sharing and this custodian's share of it, from the first t dealers outside `without`. All
-    /// custodians must leave out the same dealers.
+    /// The custodians' sharing and this custodian's share of it, from the first t dealers outside `without`, and for a
+    /// version with seats from them all. All custodians must leave out the same dealers.
     ///
     /// # Errors
     /// The chosen dealers whose subshares are invalid; none if too few dealers are left.
@@ -316,7 +316,8 @@ impl<'a> CustodianKey<'a> {
         without: &BTreeSet<NodeId>,
     ) -> Result<(CertificateCore, ShareSecret), BadDealers> {
         let base = part.certificate.core.clone();
-        let chosen = part.dealings.iter().filter(|(dealer, _)| !without.contains(dealer)).take(base.threshold.get());
+        let wanted = base.seats().unwrap_or(base.threshold.get());
+        let chosen = part.dealings.iter().filter(|(dealer, _)| !without.contains(dealer)).take(wanted);
         let dealings = chosen.map(|(dealer, dealing)| (*dealer, dealing.clone())).collect_map();
         let target = Target {
             context: *session,

@@ -9,7 +9,7 @@ use crate::format::v5::vouched::Vouched;
 use rand_core::{CryptoRng, RngCore};
 
 use super::archive::{SignedManifest, VerifiedArchive};
-use crate::base::error::Refusal;
+use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{ClusterId, Digest, Name, NodeId, Threshold};
 use crate::base::identity::{Identity, Signature, tagged_hash};
 use crate::base::wire::{Wire as _, encode, joined};
@@ -17,6 +17,8 @@ use crate::format::v1::certificate::CertificateCore;
 use crate::format::v1::genesis::Genesis;
 pub use crate::format::v2::backup::Terms;
 use crate::format::v2::backup::{Origin, unverified};
+use crate::model::pieces::Placement;
+use crate::model::seats::TooFewSeats;
 use crate::sharing::escrow::dealing::{Dealing, Recipients};
 use crate::sharing::escrow::envelope::SealingKey;
 use crate::sharing::generate::ShareSecret;
@@ -104,7 +106,7 @@ impl Invitation {
             }
             recipients.keys.insert(*node, one_time.key.clone());
         }
-        Ok(Accepted { terms, recipients, strictness })
+        Ok(Accepted { terms, recipients, strictness, too_few_seats: TooFewSeats::Refuse })
     }
 
     /// Describes who will receive the keys.
@@ -141,9 +143,39 @@ pub struct Accepted<'a> {
     pub(super) terms: &'a Terms,
     pub(super) recipients: Recipients,
     pub(super) strictness: Strictness,
+    too_few_seats: TooFewSeats,
 }
 
 impl Accepted<'_> {
+    /// Chooses what happens to a version whose seats the new cluster cannot fill. All dealers must choose the same.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_seats(mut self, too_few: TooFewSeats) -> Self {
+        self.too_few_seats = too_few;
+        self
+    }
+
+    /// The sharing to deal in place of `base`, and the new threshold. A version that keeps its seats keeps `old` too.
+    fn plan(&self, base: CertificateCore, old: Threshold) -> Result<(CertificateCore, Option<Threshold>), Refusal> {
+        let pieces = base.pieces();
+        let Some(seats) = pieces.seats() else { return Ok((base, self.terms.threshold_for(old))) };
+        let filled = seats.at_restore(&self.terms.roster).len();
+        if self.too_few_seats == TooFewSeats::Merge && filled < seats.writers(old) {
+            return Ok((base.with_pieces(pieces.placed(|_| Placement::Merged)), self.terms.threshold_for(old)));
+        }
+        if filled >= old.get() {
+            return Ok((base, Some(old)));
+        }
+        let message = format!(
+            "version {} of key `{}` needs {old} of its {} seats filled, and the new cluster fills {filled}: restore to \
+             more nodes, or have every dealer add --merge-seats, which lowers its quantum threshold to 1",
+            base.version,
+            base.name,
+            seats.count()
+        );
+        Err(Refusal::new(ErrorCode::BelowThreshold, message))
+    }
+
     /// Refuses to give a strict cluster's keys to one that is not. Any release may change this.
     ///
     /// # Errors
@@ -159,7 +191,8 @@ impl Accepted<'_> {
     /// Deals a share of `base` to the new cluster. `old` is the key's threshold in the cluster that it comes from.
     ///
     /// # Errors
-    /// `verification_failed` if the share is not the dealer's share of `base`.
+    /// `verification_failed` if the share is not the dealer's share of `base`. `below_threshold` if the new cluster
+    /// would fill too few of the version's seats.
     pub fn deal(
         &self,
         base: CertificateCore,
@@ -168,7 +201,7 @@ impl Accepted<'_> {
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Result<(CertificateCore, Dealing), Refusal> {
         let (dealer, share) = dealer;
-        let threshold = self.terms.threshold_for(old);
+        let (base, threshold) = self.plan(base, old)?;
         match threshold.and_then(|new| Dealing::for_holders(&base, dealer, share, &self.recipients, new, rng)) {
             Some(dealing) => Ok((base, dealing)),
             None => unverified(format!("the share of version {} of key `{}` is invalid", base.version, base.name)),

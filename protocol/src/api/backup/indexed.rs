@@ -29,7 +29,8 @@ use crate::state::backup::snapshot::Lineage;
 
 /// The first line of the file.
 pub const HEADER: &[u8] = b"symbolon restore handover v2\n";
-/// The first line of a file that has a generated RSA version. It is as long as [`HEADER`], and the rest is alike.
+/// The first line of a file that has a generated RSA version, or one with seats. It is as long as [`HEADER`], and the
+/// rest is alike.
 pub const THIRD_HEADER: &[u8] = b"symbolon restore handover v3\n";
 /// The largest index, in bytes: a full snapshot, its parts, and the places of the dealings.
 pub const INDEX_BYTES: u64 = 512 << 20;

@@ -338,7 +338,11 @@ impl AsCommand for Command {
     fn as_action(&self) -> Option<&Action> {
         match self {
             Self::Action(action) => Some(action),
-            Self::Key(KeyCommand::RotatePostQuantum(action) | KeyCommand::RotateRsa { action, .. }) => Some(action),
+            Self::Key(
+                KeyCommand::RotatePostQuantum(action)
+                | KeyCommand::RotateRsa { action, .. }
+                | KeyCommand::RotateWithSeats { action, .. },
+            ) => Some(action),
             Self::Key(command) => command.wrapped().map(|(_, action)| action),
             Self::Import(ImportCommand::Begin { action, .. } | ImportCommand::Rotate { action, .. }) => Some(action),
             _ => None,

@@ -16,6 +16,7 @@ use crate::model::kind::KeyKind;
 use crate::model::origin::KeyOrigin;
 use crate::model::purpose::KeyPurpose;
 use crate::model::roster::RosterPlan;
+use crate::model::seats::QuantumThreshold;
 use crate::model::suite::{KeySuite, NO_RSA, RsaSize};
 
 const CEREMONY_LIMITS: &str = "only signing keys are created in a ceremony, and without deletion rules";
@@ -97,6 +98,30 @@ pub enum KeyCommand {
     CancelGeneration(KeyVersion),
     /// Asks how far the generation of an RSA version has come.
     ShowGeneration(KeyVersion),
+    /// Creates a post-quantum key for encryption or derivation, with a quantum threshold.
+    CreateWithSeats {
+        /// The key's purpose.
+        purpose: KeyPurpose,
+        /// The quantum threshold of the key's versions.
+        quantum_threshold: QuantumThreshold,
+        /// The key's deletion rules.
+        rules: DeletionRules,
+        /// Whether the key is excluded from backups, whatever the cluster settings.
+        no_backup: bool,
+        /// The key that the new key succeeds or accompanies. Access is then decided on the parent's name.
+        parent: Option<KeyId>,
+        /// An [`Action::CreateKey`].
+        action: Action,
+    },
+    /// Rotates a key to a post-quantum version with a quantum threshold, which later versions keep.
+    RotateWithSeats {
+        /// The quantum threshold of the new version.
+        quantum_threshold: QuantumThreshold,
+        /// An [`Action::RotateKey`].
+        action: Action,
+    },
+    /// Asks which nodes have had the seats of each version, and which seats are lost.
+    ShowSeats,
 }
 crate::wire_enum!(KeyCommand {
     1 => Create { purpose, action },
@@ -112,6 +137,9 @@ crate::wire_enum!(KeyCommand {
     11 => RotateRsa { size, action },
     12 => CancelGeneration(version),
     13 => ShowGeneration(version),
+    14 => CreateWithSeats { purpose, quantum_threshold, rules, no_backup, parent, action },
+    15 => RotateWithSeats { quantum_threshold, action },
+    16 => ShowSeats,
 });
 
 /// The arguments of a key creation, in the form common to all commands that create a key.
@@ -143,6 +171,19 @@ pub(crate) fn check_post_quantum(purpose: KeyPurpose) -> Result<(), Refusal> {
 }
 
 impl Command {
+    /// The quantum threshold that the command asks for a new version.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn quantum_threshold(&self) -> Option<QuantumThreshold> {
+        match *self {
+            Self::Key(
+                KeyCommand::CreateWithSeats { quantum_threshold, .. }
+                | KeyCommand::RotateWithSeats { quantum_threshold, .. },
+            ) => Some(quantum_threshold),
+            _ => None,
+        }
+    }
+
     /// The key that the command creates. The inverse of [`KeyKind::create_command`].
     pub(crate) fn creates_key(&self) -> Option<CreateKey<'_>> {
         let (kind, action) = match self {
@@ -173,6 +214,9 @@ impl Command {
             Self::Key(KeyCommand::CreateWithRules { rules, no_backup, parent, post_quantum, .. }) => {
                 CreateKey { deletion: rules, no_backup, parent, post_quantum, ..plain }
             }
+            Self::Key(KeyCommand::CreateWithSeats { rules, no_backup, parent, .. }) => {
+                CreateKey { deletion: rules, no_backup, parent, post_quantum: true, ..plain }
+            }
             Self::Key(KeyCommand::CreateRsa { size, rules, no_backup, parent, .. }) => {
                 CreateKey { deletion: rules, no_backup, parent, rsa_size: Some(size), ..plain }
             }
@@ -188,7 +232,9 @@ impl KeyCommand {
     /// The kind of key that the command creates, and the action that has the other arguments.
     pub(super) fn wrapped(&self) -> Option<(KeyKind, &Action)> {
         match self {
-            Self::Create { purpose, action } => Some(((*purpose).into(), action)),
+            Self::Create { purpose, action } | Self::CreateWithSeats { purpose, action, .. } => {
+                Some(((*purpose).into(), action))
+            }
             Self::CreateWithSuite { suite, action } => Some(((*suite).into(), action)),
             Self::CreateWithRules { purpose: KeyPurpose::Sign, suite, action, .. } => Some(((*suite).into(), action)),
             Self::CreateWithRules { purpose, action, .. } => Some(((*purpose).into(), action)),
@@ -196,6 +242,7 @@ impl KeyCommand {
             Self::SetMinVersion(_) | Self::Reopen(_) | Self::RotatePostQuantum(_) => None,
             Self::RotateRsa { .. } | Self::CancelGeneration(_) | Self::ShowGeneration(_) => None,
             Self::ShowControls | Self::ShowExposed | Self::Attest { .. } => None,
+            Self::RotateWithSeats { .. } | Self::ShowSeats => None,
         }
     }
 }
@@ -226,8 +273,11 @@ impl Area for KeyCommand {
             Self::Create { .. }
             | Self::CreateWithSuite { .. }
             | Self::CreateWithRules { .. }
+            | Self::CreateWithSeats { .. }
             | Self::CreateRsa { .. } => row("create key", Ordered, About::KeyName, Neutral, KEY_ADMIN),
-            Self::RotatePostQuantum(_) => row(ROTATE, Ordered, About::KeyId, Withdraws, KEY_ADMIN),
+            Self::RotatePostQuantum(_) | Self::RotateWithSeats { .. } => {
+                row(ROTATE, Ordered, About::KeyId, Withdraws, KEY_ADMIN)
+            }
             // It only queues a job. `ShowGeneration` takes the barrier of the activation.
             Self::RotateRsa { .. } => row(ROTATE, Ordered, About::KeyId, Neutral, KEY_ADMIN),
             Self::CancelGeneration(_) => {
@@ -246,6 +296,9 @@ impl Area for KeyCommand {
             }
             Self::ShowExposed => row("show exposed versions", Read, About::KeyId, Neutral, Access::Roles(&Role::ALL))
                 .decided_as("show key"),
+            Self::ShowSeats => {
+                row("show seats", Read, About::KeyId, Neutral, Access::Roles(&Role::ALL)).decided_as("show key")
+            }
             Self::ShowControls => {
                 row("show key controls", Read, About::KeyId, Neutral, Access::Roles(&Role::ALL)).decided_as("show key")
             }
@@ -257,8 +310,11 @@ impl Area for KeyCommand {
             return invalid(format!("a challenge has 1 to {CHALLENGE_BYTES} bytes"));
         }
         match self {
-            Self::RotatePostQuantum(action @ Action::RotateKey { .. }) => return action.check(),
-            Self::RotatePostQuantum(_) => return invalid("a post-quantum rotation must contain a key rotation"),
+            Self::RotatePostQuantum(action @ Action::RotateKey { .. })
+            | Self::RotateWithSeats { action: action @ Action::RotateKey { .. }, .. } => return action.check(),
+            Self::RotatePostQuantum(_) | Self::RotateWithSeats { .. } => {
+                return invalid("a post-quantum rotation must contain a key rotation");
+            }
             Self::RotateRsa { action: action @ Action::RotateKey { .. }, .. } => return action.check(),
             Self::RotateRsa { .. } => return invalid("the rotation of an RSA key must contain a key rotation"),
             Self::CreateRsa { rules, no_backup, parent, action, .. } => {
@@ -273,6 +329,10 @@ impl Area for KeyCommand {
                 return action.check();
             }
             Self::CreateWithRules { purpose, post_quantum: true, .. } => check_post_quantum(*purpose)?,
+            Self::CreateWithSeats { purpose, rules, .. } => {
+                check_post_quantum(*purpose)?;
+                check_wait(rules.min_wait_ms)?;
+            }
             _ => {}
         }
         let Some((kind, action)) = self.wrapped() else { return Ok(()) };
@@ -319,6 +379,16 @@ impl Area for KeyCommand {
                 let rules = describe_options(*rules, *no_backup, *parent).join(", ");
                 action.describe().after(rules).after(format_args!("suite rsa, {size} bits"))
             }
+            Self::CreateWithSeats { purpose, quantum_threshold, rules, no_backup, parent, action } => {
+                let rules = describe_options(*rules, *no_backup, *parent).join(", ");
+                action
+                    .describe()
+                    .after(rules)
+                    .after(format_args!("purpose {purpose}, quantum threshold {quantum_threshold}"))
+            }
+            Self::RotateWithSeats { quantum_threshold, action } => {
+                action.describe().after(format_args!("quantum threshold {quantum_threshold}"))
+            }
             Self::RotatePostQuantum(action) => action.describe().after("post-quantum"),
             Self::RotateRsa { size, action } => action.describe().after(format_args!("{size} bits")),
             Self::SetMinVersion(version)
@@ -326,7 +396,7 @@ impl Area for KeyCommand {
             | Self::Attest { version, .. }
             | Self::CancelGeneration(version)
             | Self::ShowGeneration(version) => Description::new(format!("version {version}")),
-            Self::ShowControls | Self::ShowExposed => Description::default(),
+            Self::ShowControls | Self::ShowExposed | Self::ShowSeats => Description::default(),
         }
     }
 
@@ -336,6 +406,7 @@ impl Area for KeyCommand {
             Self::CancelGeneration(_) => Some(Kind::KeyFailed),
             Self::CreateRsa { .. } | Self::RotateRsa { .. } | Self::ShowGeneration(_) => None,
             Self::Create { .. } | Self::CreateWithSuite { .. } | Self::CreateWithRules { .. } => None,
+            Self::CreateWithSeats { .. } | Self::RotateWithSeats { .. } | Self::ShowSeats => None,
             Self::RotatePostQuantum(_) | Self::ShowControls | Self::ShowExposed | Self::Attest { .. } => None,
         }
     }

@@ -19,6 +19,8 @@ pub(crate) struct LargeRequests {
     pub(crate) bytes: usize,
     /// Whether the restore of an RSA version may be large.
     pub(crate) has_rsa: bool,
+    /// Whether the restore of a version with seats may be large.
+    pub(crate) has_seats: bool,
     /// Whether an atomic change of access may be large.
     pub(crate) has_atomic_changes: bool,
     /// Whether delegation commands may be large.
@@ -37,7 +39,7 @@ impl LargeRequests {
         match command {
             Command::Secret(SecretCommand::Put { .. }) | Command::Catalog(CatalogCommand::Change(..)) => true,
             Command::Restore(RestoreCommand::Activate { core, .. }) => {
-                self.has_rsa && core.key.suite() == KeySuite::Rsa
+                (self.has_rsa && core.key.suite() == KeySuite::Rsa) || (self.has_seats && core.has_seating())
             }
             Command::Config(ConfigCommand::Upload(_) | ConfigCommand::Apply(_)) => self.has_atomic_changes,
             Command::Delegation(_) => self.has_delegation,
@@ -127,7 +129,8 @@ impl SignedRequest {
     }
 
     /// Checks the size of the body. Only a request that stores a secret, labels or certificates, restores an RSA
-    /// version, edits access or is a delegation command may exceed the usual limit, up to `secret_bytes`.
+    /// version or one with seats, edits access or is a delegation command may exceed the usual limit, up to
+    /// `secret_bytes`.
     ///
     /// # Errors
     /// `too_large`.
@@ -135,6 +138,7 @@ impl SignedRequest {
         self.check_size_with(LargeRequests {
             bytes: secret_bytes,
             has_rsa: true,
+            has_seats: true,
             has_atomic_changes: true,
             has_delegation: true,
             has_stored_certificates: true,

@@ -50,10 +50,10 @@ pub struct CertificateCore {
     pub epoch: Epoch,
     /// The verifying share of each roster node, in roster order, including nodes that hold no share. Suites other than
     /// Ed25519 append more words (`docs/spec/suites.md`), so the length is not the number of shares. RSA has a
-    /// layout of its own (`docs/spec/rsa.md`).
+    /// layout of its own (`docs/spec/rsa.md`), and a version with seats appends those (`docs/spec/seats.md`).
     pub verifying_shares: Vec<[u8; 32]>,
-    /// The hash of the attempt's public transcript; for a [post-quantum](Self::is_post_quantum) version, the commitment
-    /// to its PRF key.
+    /// The hash of the attempt's public transcript; for a [post-quantum](Self::is_post_quantum) version with one PRF
+    /// key, the commitment to that key.
     pub transcript: Digest,
     /// The hash of the previous epoch's certificate core, or `None` for the first epoch.
     pub previous: Option<Digest>,
@@ -92,7 +92,7 @@ impl CertificateCore {
     }
     /// Decodes the public key and verifying shares; `None` if words are missing or malformed.
     pub(crate) fn public_shares<G: Group>(&self) -> Option<PublicShares<G>> {
-        PublicShares::from_words(&self.roster, self.public_key, &self.verifying_shares)
+        PublicShares::from_words(&self.roster, self.public_key, self.split_words().0)
     }
     /// The verifying share of a node of the roster, as a whole point.
     pub(crate) fn share_in<G: Group>(&self, node: NodeId) -> Option<G::Encoding> {
@@ -105,9 +105,10 @@ impl CertificateCore {
             G => self.public_shares::<G>().map(|public| public.holder_keys),
             Rsa => self.rsa_sharing().ok().map(|_| Vec::new()),
         );
-        holder_keys.is_some_and(|keys| {
-            if suite.spec().has_holder_keys { quorum::is_well_formed(&keys) } else { keys.is_empty() }
-        })
+        self.is_seating_valid()
+            && holder_keys.is_some_and(|keys| {
+                if suite.spec().has_holder_keys { quorum::is_well_formed(&keys) } else { keys.is_empty() }
+            })
     }
     /// Whether the roster, holders, threshold and verifying shares fit together.
     fn is_well_formed(&self) -> bool {

@@ -1,7 +1,7 @@
 //! What a certificate core says from state version 3: its origin, and the commitment to a PRF key
 //! (`docs/adr/0030-the-transcript-commits-to-the-prf-key.md`).
 //!
-//! The field `transcript` of a post-quantum version holds the commitment and a marker. Every vote covers it, and
+//! The field `transcript` of a version with one PRF key holds the commitment and a marker. Every vote covers it, and
 //! clients of earlier releases still verify the certificate.
 
 use crate::base::id::Digest;
@@ -18,20 +18,19 @@ impl CertificateCore {
         if self.rsa_generation_threshold().is_some() { KeyOrigin::Generated } else { self.key.origin_of(self.version) }
     }
 
-    /// Whether the version has a PRF key beside its shares, so that its data resists a quantum computer.
+    /// Whether the version has PRF keys beside its shares, so that its data resists a quantum computer.
     #[must_use]
     pub fn is_post_quantum(&self) -> bool {
-        self.prf_commitment().is_some()
+        self.has_seating() || self.prf_commitment().is_some()
     }
 
-    pub(crate) fn prf_commitment(&self) -> Option<PrfCommitment> {
+    pub(in crate::format) fn prf_commitment(&self) -> Option<PrfCommitment> {
         let commitment = self.transcript.as_bytes().strip_suffix(&MARKER)?.try_into().ok()?;
         self.key.purpose().can_be_post_quantum().then_some(PrfCommitment(commitment))
     }
 
-    /// Writes the commitment to a PRF key, if one is given, into the core's `transcript`.
-    pub(crate) fn with_prf_commitment(self, commitment: Option<PrfCommitment>) -> Self {
-        let Some(PrfCommitment(commitment)) = commitment else { return self };
+    /// Writes the commitment to the only PRF key into the core's `transcript`.
+    pub(in crate::format) fn with_prf_commitment(self, PrfCommitment(commitment): PrfCommitment) -> Self {
         let mut transcript = [0; 32];
         transcript.iter_mut().zip(commitment.into_iter().chain(MARKER)).for_each(|(byte, value)| *byte = value);
         Self { transcript: Digest::from_bytes(transcript), ..self }

@@ -15,11 +15,11 @@ crate::wire_struct!(RsaDealing { offset, commitments });
 impl Wire for RsaSharing {
     fn put(&self, w: &mut Writer) {
         let Self { modulus, share_bits, commitments, generated_at } = self;
-        w.raw(&joined!(modulus, share_bits, commitments, Extensions { generated_at: *generated_at }));
+        w.raw(&joined!(modulus, share_bits, commitments, Extensions { generated_at: *generated_at, seating: None }));
     }
     fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
         let (modulus, (share_bits, commitments)) = Wire::take(r)?;
-        let Extensions { generated_at } = Wire::take(r)?;
+        let Extensions { generated_at, .. } = Wire::take(r)?;
         Ok(Self { modulus, share_bits, commitments, generated_at })
     }
 }

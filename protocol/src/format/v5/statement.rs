@@ -33,7 +33,9 @@ impl SetSummary {
 
 fn shape_of(core: &CertificateCore) -> Digest {
     let prf = core.prf_commitment().map(|commitment| commitment.0);
-    tagged_hash("symbolon/sharing-shape/v1", &joined!(core.public_key, prf, core.threshold, core.roster))
+    let shape = joined!(core.public_key, prf, core.threshold, core.roster);
+    let seating = core.split_words().1.as_flattened();
+    tagged_hash("symbolon/sharing-shape/v1", &[&shape, seating].concat())
 }
 
 /// A statement that counts once a majority of the voters has vouched for it.

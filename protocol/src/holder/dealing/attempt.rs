@@ -21,6 +21,7 @@ use crate::sharing::redistribute::{self, Redistribute};
 use crate::state::keys::rsa_jobs::RsaProgress;
 use crate::state::keys::{post_quantum, rsa_jobs};
 use crate::state::records::OperationRecord;
+use crate::state::shares::seats;
 
 /// How often the log and the phase timeout are checked without a notification, in milliseconds.
 const POLL_MS: u64 = 300;
@@ -251,8 +252,9 @@ impl Attempt {
                 Ok(share) => (share, None),
                 Err(refusal) => (None, Some(id.failed("deal subshares", refusal))),
             };
+            let pieces = seats::pieces_after(&host.state(), &base, &ceremony)?;
             let start = redistribute::Start { ceremony, base, me, keys, own, share };
-            let step = match Redistribute::start(start, host.identity(), rng) {
+            let step = match Redistribute::start_with(start, pieces, host.identity(), rng) {
                 Ok((machine, step)) => {
                     self.state = State::Resharing(Box::new(machine));
                     step.map(Effect::from).effect(report(Event::Started("share redistribution")))
@@ -275,9 +277,9 @@ impl Attempt {
             self.state = State::GeneratingRsa(Box::new(run));
             return Ok(step);
         }
-        let is_post_quantum = post_quantum::is_required(&host.state(), &ceremony.key)?;
+        let prf_keys = post_quantum::prf_keys(&host.state(), &ceremony.key, ceremony.version)?;
         let start = generate::Start { ceremony, me, keys, own };
-        Ok(match Generate::start_with(start, is_post_quantum, host.identity(), rng) {
+        Ok(match Generate::start_with(start, prf_keys, host.identity(), rng) {
             Ok((machine, step)) => {
                 self.state = State::Generating(Box::new(machine));
                 step.map(Effect::from).effect(report(Event::Started("key generation")))

@@ -70,6 +70,14 @@ pub trait Host {
     fn prf_key(&self, _core: &CertificateCore) -> Result<Zeroizing<[u8; 32]>, Refusal> {
         Err(Refusal::new(ErrorCode::StorageFailed, "this node stores no PRF keys"))
     }
+    /// Unseals this node's PRF keys of a post-quantum version, of which a version with seats has several.
+    ///
+    /// # Errors
+    /// As [`Host::share`].
+    fn prf_keys(&self, core: &CertificateCore) -> Result<Zeroizing<Vec<[u8; 32]>>, Refusal> {
+        Ok(Zeroizing::new(vec![*self.prf_key(core)?]))
+    }
+
     /// Appends to the usage log, without a sync. A refusal may be dropped; a grant must not be.
     ///
     /// # Errors

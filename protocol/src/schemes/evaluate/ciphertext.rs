@@ -30,6 +30,21 @@ impl Ciphertext {
         let unwrapped = Unwrapped::new(Seed(xor(&self.header.wrapped, output.expose())), self.body);
         if unwrapped.commitment.ct_eq(&self.header.commitment).into() { Ok(unwrapped) } else { Err(altered()) }
     }
+
+    /// A test of whether an output opens this ciphertext, which hashes the body only once.
+    pub(super) fn opener(&self) -> impl Fn(&Output) -> bool {
+        let Header { wrapped, commitment: expected, .. } = self.header;
+        let body = body_digest(&self.body);
+        move |output| commitment(&Seed(xor(&wrapped, output.expose())), &body).ct_eq(&expected).into()
+    }
+}
+
+fn body_digest(body: &Bytes) -> [u8; 32] {
+    *hash32("symbolon/encrypt/body/v1", &[&body.0])
+}
+
+fn commitment(seed: &Seed, body_digest: &[u8; 32]) -> [u8; 32] {
+    *hash32("symbolon/encrypt/commitment/v1", &[seed.0.as_slice(), body_digest])
 }
 
 fn altered() -> Refusal {
@@ -83,8 +98,7 @@ pub struct Unwrapped {
 
 impl Unwrapped {
     fn new(seed: Seed, body: Bytes) -> Self {
-        let digest = hash32("symbolon/encrypt/body/v1", &[&body.0]);
-        let commitment = *hash32("symbolon/encrypt/commitment/v1", &[seed.0.as_slice(), digest.as_slice()]);
+        let commitment = commitment(&seed, &body_digest(&body));
         Self { seed, body, commitment }
     }
 

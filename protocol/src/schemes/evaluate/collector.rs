@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::contribution::Contribution;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::NodeId;
+use crate::command::operation::Operation;
 use crate::format::v1::certificate::CertificateCore;
 use crate::schemes::sign::coordinator::Shortfall;
 
@@ -59,6 +60,8 @@ pub struct Tally<C> {
     /// The reachable holders, the best first.
     preference: Vec<NodeId>,
     excluded: BTreeSet<NodeId>,
+    /// How many contributions make a result.
+    needed: usize,
     asked: usize,
     /// How many holders may be asked beyond those that are needed.
     hedges: usize,
@@ -76,7 +79,14 @@ impl<C: Clone> Tally<C> {
         excluded.retain(|node| core.holders.contains(node));
         preference.retain(|node| !excluded.contains(node));
         let (received, failed) = Default::default();
-        Self { core, preference, excluded, asked: 0, hedges: 0, asks_everyone: false, received, failed }
+        let needed = core.threshold.get();
+        Self { core, preference, excluded, needed, asked: 0, hedges: 0, asks_everyone: false, received, failed }
+    }
+
+    /// Collects as many contributions as an operation needs, which for a version with seats can exceed the threshold.
+    #[must_use]
+    pub fn for_operation(self, operation: &Operation) -> Self {
+        if operation.decrypts() { self } else { Self { needed: self.core.holders_needed().to_write, ..self } }
     }
 
     /// Collects the contributions of all holders that answer, for a client that has to outvote a Byzantine holder.
@@ -112,7 +122,7 @@ impl<C: Clone> Tally<C> {
 
     /// The next step, given the answers so far.
     pub fn progress(&mut self) -> Progress<C> {
-        let needed = self.core.threshold.get();
+        let needed = self.needed;
         let awaited = if self.asks_everyone { self.preference.len().saturating_sub(self.failed.len()) } else { needed };
         if self.received.len() >= needed.max(awaited) {
             return Progress::Done(self.received.values().take(awaited).cloned().collect());
@@ -125,7 +135,7 @@ impl<C: Clone> Tally<C> {
             return Progress::Ask(next);
         }
         let Self { core, preference, excluded, failed, .. } = &*self;
-        let shortfall = Shortfall { core, preference, excluded, failed };
+        let shortfall = Shortfall { core, needed, preference, excluded, failed };
         Progress::Failed(shortfall.refusal().unwrap_or_else(|| shortfall.below_threshold()))
     }
 }

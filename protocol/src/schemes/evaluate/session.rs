@@ -174,12 +174,12 @@ pub(super) fn hashed_output(point: &[u8; 32], result: &RistrettoPoint) -> Zeroiz
     hash32("symbolon/evaluate/output/v1", &[point, Zeroizing::new(Ristretto255::encode(result)).as_slice()])
 }
 
-/// Like [`hashed_output`], for a post-quantum version.
-pub(super) fn hybrid_output(point: &[u8; 32], result: &RistrettoPoint, prf: &[u8; 32]) -> Zeroizing<[u8; 32]> {
+/// Like [`hashed_output`], for a post-quantum version. `prf` has the value of each PRF key, in order.
+pub(super) fn hybrid_output(point: &[u8; 32], result: &RistrettoPoint, prf: &[u8]) -> Zeroizing<[u8; 32]> {
     hash32("symbolon/evaluate/hybrid-output/v1", &[point, Zeroizing::new(Ristretto255::encode(result)).as_slice(), prf])
 }
 
-pub(super) fn outputs(request: &Digest, values: impl Iterator<Item = Zeroizing<[u8; 32]>>) -> Vec<Output> {
+fn outputs(request: &Digest, values: impl Iterator<Item = Zeroizing<[u8; 32]>>) -> Vec<Output> {
     values.enumerate().map(|(index, value)| Output { value, nonce: nonce(request, index) }).collect()
 }
 

@@ -24,6 +24,7 @@ use crate::crypto::prf::PrfKey;
 use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::CertificateCore;
 use crate::format::v1::outcome::Outcome;
+use crate::model::pieces::Pieces;
 use crate::model::purpose::KeyPurpose;
 use crate::schemes::sign::HolderShare;
 use crate::sharing::escrow::dealing::ready_vote;
@@ -52,6 +53,7 @@ pub(crate) fn commands() -> Vec<Command> {
         KeyCommand::Reopen(KeyVersion::FIRST).into(),
         KeyCommand::ShowControls.into(),
         KeyCommand::ShowExposed.into(),
+        KeyCommand::ShowSeats.into(),
         KeyCommand::CancelGeneration(KeyVersion::FIRST).into(),
         KeyCommand::ShowGeneration(KeyVersion::FIRST).into(),
         KeyCommand::Attest { version: KeyVersion::FIRST, challenge: "1".to_owned() }.into(),
@@ -206,9 +208,9 @@ impl Cluster {
             self.rng.fill_bytes(&mut secret);
             *self.prf_keys.entry((key, version)).or_insert(secret)
         });
-        let core = core.with_prf_commitment(prf_key.map(|key| PrfKey::new(&key).commitment()));
+        let core = core.with_pieces(prf_key.map_or(Pieces::None, |key| Pieces::One(PrfKey::new(&key).commitment())));
         for (node, share) in shares {
-            let share = share.with_prf(prf_key.as_slice());
+            let share = share.with_pieces(prf_key.as_slice());
             let ready = ready_vote(&core, (node, &identity(node.get())), &share, &mut self.rng).unwrap();
             self.order(Payload::Generate(Vote::Ready { node, core: core.clone(), ready })).unwrap();
             self.shares

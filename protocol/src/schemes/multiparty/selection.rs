@@ -272,8 +272,13 @@ impl Selection {
 
     fn failure(&self) -> Refusal {
         let preference: Vec<NodeId> = self.available.keys().copied().collect();
-        let shortfall =
-            Shortfall { core: &self.core, preference: &preference, excluded: &BTreeSet::new(), failed: &self.failed };
+        let shortfall = Shortfall {
+            core: &self.core,
+            needed: self.core.threshold.get(),
+            preference: &preference,
+            excluded: &BTreeSet::new(),
+            failed: &self.failed,
+        };
         let busy = || self.failed.values().flatten().find(|refusal| refusal.code == ErrorCode::Overloaded).cloned();
         shortfall.refusal().or_else(busy).unwrap_or_else(|| {
             if !self.has_threshold() {

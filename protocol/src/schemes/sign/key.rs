@@ -45,7 +45,7 @@ impl KeyGroup {
             return Err(refuse("it is not a plain Ed25519 key"));
         }
         let nodes = core.roster.len();
-        if core.verifying_shares.len() != nodes || Threshold::new(core.threshold.get(), nodes).is_none() {
+        if core.split_words().0.len() != nodes || Threshold::new(core.threshold.get(), nodes).is_none() {
             return Err(refuse("roster, threshold and verifying shares do not fit together"));
         }
         let public = decode_point(&core.public_key).zip(PublicKey::from_bytes(&core.public_key).ok());

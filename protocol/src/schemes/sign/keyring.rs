@@ -26,15 +26,15 @@ pub struct LoadedKey {
     pub members: Arc<BTreeMap<NodeId, PublicKey>>,
     /// This node's share, or why it has none. It can coordinate either way.
     pub share: Result<HolderShare, Refusal>,
-    /// Present if the version is post-quantum and this node has a share.
-    pub(crate) prf_key: Option<PrfKey>,
+    /// This node's PRF keys, if the version is post-quantum and it has a share.
+    pub(crate) prf_keys: Vec<PrfKey>,
     loaded_ms: u64,
 }
 
 impl LoadedKey {
     /// A key outside any keyring, whose members are unknown.
-    pub(crate) fn of(share: HolderShare, prf_key: Option<PrfKey>) -> Self {
-        Self { group: Arc::clone(share.group()), members: Arc::default(), share: Ok(share), prf_key, loaded_ms: 0 }
+    pub(crate) fn of(share: HolderShare, prf_keys: Vec<PrfKey>) -> Self {
+        Self { group: Arc::clone(share.group()), members: Arc::default(), share: Ok(share), prf_keys, loaded_ms: 0 }
     }
 
     /// The certificate core.
@@ -97,10 +97,10 @@ impl Keyring {
             let message = format!("node {} holds no share of key `{}`", self.me, core.name);
             Err(Refusal::new(ErrorCode::EpochChanged, message))
         };
-        let prf_key = (share.is_ok() && core.is_post_quantum()).then(|| host.prf_key(core));
-        let (share, prf_key) = match prf_key.transpose() {
-            Ok(key) => (share, key.map(|key| PrfKey::new(&key))),
-            Err(refusal) => (Err(refusal), None),
+        let prf_keys = (share.is_ok() && core.is_post_quantum()).then(|| host.prf_keys(core));
+        let (share, prf_keys) = match prf_keys.transpose() {
+            Ok(keys) => (share, keys.unwrap_or_default().iter().map(PrfKey::new).collect()),
+            Err(refusal) => (Err(refusal), Vec::new()),
         };
         let members = core.roster.iter().filter_map(|node| Some((*node, host.member_key(*node)?))).collect_map();
         let loaded_ms = host.now_ms();
@@ -108,7 +108,7 @@ impl Keyring {
         if *cache.members != members {
             cache.members = Arc::new(members);
         }
-        let loaded = Arc::new(LoadedKey { group, members: Arc::clone(&cache.members), share, prf_key, loaded_ms });
+        let loaded = Arc::new(LoadedKey { group, members: Arc::clone(&cache.members), share, prf_keys, loaded_ms });
         // Another thread may have erased this share meanwhile, and then it must not stay in memory.
         if cache.unloads != unloads {
             return Ok(loaded);

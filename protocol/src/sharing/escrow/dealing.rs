@@ -16,6 +16,7 @@ use crate::base::limits;
 use crate::base::wire::{Wire as _, joined};
 use crate::crypto::prf::PrfKey;
 use crate::format::v1::certificate::{CertificateCore, Ready};
+use crate::model::pieces::{PieceList, Pieces, Placement, select};
 use crate::model::suite::KeySuite;
 use crate::sharing::generate::{Base, Ceremony, ShareSecret, Vote, sign_ready};
 use crate::sharing::vss::{self, Vss};
@@ -46,23 +47,26 @@ pub struct Dealing {
 crate::wire_struct!(Dealing { commitments, subshares });
 
 impl Dealing {
-    /// Splits a share with a fresh polynomial. The PRF key of a post-quantum version is split too, as custodians need
-    /// it. Returns `None` if `share` is not the dealer's share of `base`, or the recipients are too few.
+    /// Splits a share with a fresh polynomial. The dealer's pieces are split too, as custodians need them.
+    /// Returns `None` if `share` is not the dealer's share of `base`, or the recipients are too few.
     pub fn new(
         base: &CertificateCore,
         (dealer, share): (NodeId, &ShareSecret),
         (recipients, threshold): (&Recipients, Threshold),
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Option<Self> {
-        let split = match base.is_post_quantum() {
-            true => PrfKey::new(share.prf_key(base)?).split(threshold, &recipients.numbers(), rng)?,
-            false => Zeroizing::default(),
-        };
-        let prf = |at| split.get(at..=at).unwrap_or_default();
-        Self::with_prf(base, dealer, share, recipients, threshold, prf, rng)
+        let numbers = recipients.numbers();
+        let pieces = share.prf_keys(base, dealer)?;
+        let mut shares = Vec::from_iter(numbers.iter().map(|_| Zeroizing::new(Vec::with_capacity(pieces.len()))));
+        for piece in pieces {
+            let split = PrfKey::new(piece).split(threshold, &numbers, rng)?;
+            shares.iter_mut().zip(split.chunks(1)).for_each(|(own, share)| own.extend_from_slice(share));
+        }
+        Self::with_pieces(base, dealer, share, recipients, threshold, shares, rng)
     }
 
-    /// Like [`Dealing::new`], for the nodes of a restored cluster. Each gets all that the dealer has of the PRF key.
+    /// Like [`Dealing::new`], for the nodes of a restored cluster. Each gets what the dealer has of its pieces, and
+    /// one that gets no seat gets nothing.
     pub(crate) fn for_holders(
         base: &CertificateCore,
         dealer: NodeId,
@@ -71,18 +75,28 @@ impl Dealing {
         threshold: Threshold,
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Option<Self> {
-        let has_prf = share.prf().is_empty() != base.is_post_quantum();
-        has_prf.then(|| Self::with_prf(base, dealer, share, recipients, threshold, |_| share.prf(), rng))?
+        if share.pieces().is_empty() == base.is_post_quantum() {
+            return None;
+        }
+        let held = base.pieces().held_by(dealer);
+        let next = base.pieces().restored(&recipients.numbers());
+        let mut seated = recipients.clone();
+        seated.keys.retain(|node, _| next.admits(*node));
+        let pieces = seated.keys.keys().map(|node| match next.seated() {
+            Some(_) => select(share.pieces(), &held, &next.held_by(*node)),
+            None => Zeroizing::new(share.pieces().to_vec()),
+        });
+        Self::with_pieces(base, dealer, share, &seated, threshold, pieces.collect(), rng)
     }
 
-    /// Splits a share and seals the subshares. `prf` gives the part of the PRF key for the recipient at each position.
-    pub(crate) fn with_prf<'a>(
+    /// Splits a share and seals the subshares. `pieces` has what goes with the subshare of each recipient, in order.
+    pub(crate) fn with_pieces(
         base: &CertificateCore,
         dealer: NodeId,
         share: &ShareSecret,
         recipients: &Recipients,
         threshold: Threshold,
-        prf: impl Fn(usize) -> &'a [[u8; 32]],
+        pieces: Vec<PieceList>,
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Option<Self> {
         if !share.is_share_of(base, dealer) {
@@ -91,9 +105,9 @@ impl Dealing {
         let roster = &recipients.numbers();
         let mut dealt = Vss { base, roster, threshold }.deal(share, roster, rng)?;
         let mut dealing = Self { commitments: dealt.commitments, subshares: BTreeMap::new() };
-        for (at, (number, key)) in recipients.keys.iter().enumerate() {
+        for ((number, key), pieces) in recipients.keys.iter().zip(pieces) {
             let binding = dealing.binding(&recipients.context, &base.digest(), dealer, *number);
-            let subshare = dealt.subshares.remove(number)?.with_prf(prf(at));
+            let subshare = dealt.subshares.remove(number)?.with_pieces(&pieces);
             dealing.subshares.insert(*number, key.seal(&binding, &subshare, rng)?);
         }
         Some(dealing)
@@ -122,8 +136,8 @@ impl Dealing {
     ) -> Option<ShareSecret> {
         let base = vss.base;
         let subshare = key.open(&self.binding(context, &base.digest(), dealer, me), self.subshares.get(&me)?)?;
-        let has_prf = subshare.prf().is_empty() != base.is_post_quantum();
-        (has_prf && vss.fits(&self.commitments, me, &subshare)).then_some(subshare)
+        let has_pieces = subshare.pieces().is_empty() != base.is_post_quantum();
+        (has_pieces && vss.fits(&self.commitments, me, &subshare)).then_some(subshare)
     }
 
     pub(crate) fn binding(&self, context: &Digest, base: &Digest, dealer: NodeId, recipient: NodeId) -> Digest {
@@ -160,7 +174,8 @@ pub struct Target {
     pub roster: Vec<NodeId>,
 }
 
-/// The dealings of exactly t holders, where t is the threshold of the base sharing.
+/// The dealings of exactly t holders, where t is the threshold of the base sharing. The backup of a version with seats
+/// has more, for their pieces.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Resharing {
     /// The sharing that was dealt.
@@ -182,14 +197,29 @@ impl Resharing {
     /// # Errors
     /// When the dealings are not a resharing of the same key to the target.
     pub fn result(&self, target: &Target) -> Result<CertificateCore, BadDealers> {
+        self.result_with(target, self.base.pieces().restored(&target.roster))
+    }
+
+    /// Like [`Resharing::result`], where the recipients are custodians.
+    pub(crate) fn result_in_custody(&self, target: &Target) -> Result<CertificateCore, BadDealers> {
+        self.result_with(target, self.base.pieces().placed(Placement::InCustody))
+    }
+
+    /// The new sharing, in which the pieces have these places. The first t dealings determine its shares.
+    fn result_with(&self, target: &Target, pieces: Pieces) -> Result<CertificateCore, BadDealers> {
         let Self { base, dealings } = self;
-        let threshold = dealings.values().next().and_then(|first| first.threshold(base, target.roster.len()));
-        let threshold = threshold.filter(|_| dealings.len() == base.threshold.get()).ok_or_else(Vec::new)?;
+        let roster = Vec::from_iter(target.roster.iter().copied().filter(|node| pieces.admits(*node)));
+        let needed = base.threshold.get();
+        let allowed = needed..=if base.pieces().seated().is_some() { limits::ROSTER_NODES } else { needed };
+        let threshold = dealings.values().next().and_then(|first| first.threshold(base, roster.len()));
+        let threshold = threshold.filter(|_| allowed.contains(&dealings.len())).ok_or_else(Vec::new)?;
         let unsound = dealings.iter().filter(|(dealer, dealing)| !dealing.is_sound(base, **dealer, threshold));
         let unsound: BadDealers = unsound.map(|(dealer, _)| *dealer).collect();
         if !unsound.is_empty() {
             return Err(unsound);
         }
+        let commitments =
+            dealings.iter().take(needed).map(|(dealer, dealing)| (*dealer, dealing.commitments.clone())).collect_map();
         let ceremony = Ceremony {
             cluster: target.cluster,
             operation: OperationId::from_bytes(*target.context.as_bytes()),
@@ -197,15 +227,14 @@ impl Resharing {
             name: base.name.clone(),
             version: base.version,
             suite: base.suite,
-            roster: target.roster.clone(),
-            holders: target.roster.clone(),
+            holders: roster.clone(),
+            roster,
             threshold,
             membership: target.membership,
             epoch: target.epoch,
-            base: Some(Base { core: base.digest(), dealers: dealings.keys().copied().collect() }),
+            base: Some(Base { core: base.digest(), dealers: commitments.keys().copied().collect() }),
         };
-        let commitments = dealings.iter().map(|(dealer, dealing)| (*dealer, dealing.commitments.clone())).collect_map();
-        let core = vss::result(&ceremony, base, &commitments).ok();
+        let core = vss::result(&ceremony, base, &commitments).ok().map(|core| core.with_pieces(pieces));
         core.filter(|_| vss::keeps_secret(base, &commitments, threshold)).ok_or_else(Vec::new)
     }
 
@@ -227,46 +256,71 @@ impl Resharing {
     ///
     /// # Errors
     /// As [`Resharing::result`], when a subshare does not open or does not match its dealer's commitments, and when the
-    /// dealings of a post-quantum version do not yield its PRF key.
+    /// dealings of a post-quantum version do not yield the holder's PRF keys.
     pub fn receive(
         &self,
         target: &Target,
         me: NodeId,
         key: &OpeningKey,
     ) -> Result<(CertificateCore, ShareSecret), BadDealers> {
-        let (core, share, subshares) = self.open(target, me, key)?;
-        let Some(commitment) = core.prf_commitment() else { return Ok((core, share)) };
-        let prf_key = prf_candidates(&subshares).find(|key| key.commitment() == commitment).ok_or_else(Vec::new)?;
-        Ok((core, share.with_prf(std::slice::from_ref(prf_key.expose()))))
+        let core = self.result(target)?;
+        if !core.holders.contains(&me) {
+            return Err(Vec::new());
+        }
+        let (share, subshares) = self.open(&core, &target.context, me, key)?;
+        match core.pieces().find(me, candidates(&subshares)) {
+            Some(pieces) => Ok((core, share.with_pieces(&pieces))),
+            None => Err(self.false_seats(&core, me, &subshares)),
+        }
     }
 
-    /// Like [`Resharing::receive`], for a custodian. A custodian cannot check its Shamir shares of a PRF key, so it
-    /// keeps the one from each dealer: at least one of the t dealers is honest.
+    /// The old nodes that did not hand over the pieces which their seats have in common with that of `me`.
+    fn false_seats(&self, core: &CertificateCore, me: NodeId, subshares: &Subshares) -> BadDealers {
+        let old = self.base.pieces();
+        let new = core.pieces();
+        let is_false = |(dealer, subshare): &&(NodeId, ShareSecret)| {
+            old.seated().is_some() && !new.are(&old.passed_on(*dealer, &new, me), subshare.pieces())
+        };
+        subshares.iter().filter(is_false).map(|(dealer, _)| *dealer).collect()
+    }
+
+    /// Like [`Resharing::receive`], for a custodian. A custodian cannot check its Shamir shares of a piece, so it keeps
+    /// the one from each dealer: of the t dealers that hold the piece, at least one is honest.
     pub(crate) fn receive_in_custody(
         &self,
         target: &Target,
         me: NodeId,
         key: &OpeningKey,
     ) -> Result<(CertificateCore, ShareSecret), BadDealers> {
-        let (core, share, subshares) = self.open(target, me, key)?;
-        let mut prf = Zeroizing::new(Vec::with_capacity(subshares.len()));
-        prf.extend(subshares.iter().filter_map(|(_, subshare)| subshare.prf().first()));
-        Ok((core, share.with_prf(&prf)))
+        let core = self.result_in_custody(target)?;
+        let (share, subshares) = self.open(&core, &target.context, me, key)?;
+        let old = self.base.pieces();
+        let held = Vec::from_iter(subshares.iter().map(|(dealer, _)| old.held_by(*dealer)));
+        let indexes = core.pieces().held_by(me);
+        let mut shares = Zeroizing::new(Vec::with_capacity(indexes.len() * subshares.len()));
+        for index in indexes {
+            for (held, (_, subshare)) in held.iter().zip(&subshares) {
+                // Zeros stand for a piece that the dealer lacks, so that every custodian has the same layout.
+                let share = held.iter().zip(subshare.pieces()).find(|(own, _)| **own == index);
+                shares.push(share.map_or([0; 32], |(_, share)| *share));
+            }
+        }
+        Ok((core, share.with_pieces(&shares)))
     }
 
-    /// The new sharing, the sum of a recipient's subshares, and those subshares.
+    /// A recipient's share of the new sharing `core`, without pieces, and all of its subshares.
     fn open(
         &self,
-        target: &Target,
+        core: &CertificateCore,
+        context: &Digest,
         me: NodeId,
         key: &OpeningKey,
-    ) -> Result<(CertificateCore, ShareSecret, Subshares), BadDealers> {
-        let core = self.result(target)?;
+    ) -> Result<(ShareSecret, Subshares), BadDealers> {
         let vss = Vss { base: &self.base, roster: &core.roster, threshold: core.threshold };
         let mut good = Vec::new();
         let mut bad = Vec::new();
         for (dealer, dealing) in &self.dealings {
-            match dealing.open(&target.context, vss, *dealer, me, key) {
+            match dealing.open(context, vss, *dealer, me, key) {
                 Some(subshare) => good.push((*dealer, subshare)),
                 None => bad.push(*dealer),
             }
@@ -274,11 +328,11 @@ impl Resharing {
         if !bad.is_empty() {
             return Err(bad);
         }
-        let parts = good.iter().zip(self.dealings.values());
+        let parts = good.iter().zip(self.dealings.values()).take(self.base.threshold.get());
         let parts =
             Vec::from_iter(parts.map(|((dealer, subshare), one)| (*dealer, one.commitments.as_slice(), subshare)));
         let share = vss.combine(&parts).ok_or_else(Vec::new)?;
-        if share.is_share_of(&core, me) { Ok((core, share, good)) } else { Err(Vec::new()) }
+        if share.is_share_of(core, me) { Ok((share, good)) } else { Err(Vec::new()) }
     }
 
     /// A copy with only one recipient's subshares.
@@ -293,10 +347,19 @@ impl Resharing {
 /// One recipient's subshares, each with its dealer.
 type Subshares = Vec<(NodeId, ShareSecret)>;
 
-/// The values that may be the PRF key. An old node hands over the key itself. Custodians hand over their Shamir shares
-/// from each old holder, in the same order.
-fn prf_candidates(subshares: &Subshares) -> impl Iterator<Item = PrfKey> {
-    let at = |at: usize| subshares.iter().filter_map(move |(dealer, one)| Some((*dealer, one.prf().get(at)?)));
-    let combined = (0..limits::ROSTER_NODES).filter_map(move |position| PrfKey::combine(at(position)));
-    at(0).map(|(_, whole)| PrfKey::new(whole)).chain(combined)
+/// The values that may be pieces. Old nodes hand over pieces themselves. Custodians hand over Shamir shares, all in the
+/// same order.
+fn candidates(subshares: &Subshares) -> impl Iterator<Item = PrfKey> {
+    let at = |at: usize| subshares.iter().filter_map(move |(dealer, one)| Some((*dealer, one.pieces().get(at)?)));
+    let longest = subshares.iter().map(|(_, one)| one.pieces().len()).max().unwrap_or(0);
+    let combined = (0..longest).filter_map(move |position| PrfKey::combine(at(position)));
+    subshares.iter().flat_map(|(_, one)| one.pieces()).map(PrfKey::new).chain(combined)
+}
+
+/// How many holders must deal a version for a backup: its threshold, or with seats t+f, so that each piece has t
+/// dealers. A version that a restore has left with fewer holders is dealt by them all.
+#[doc(hidden)]
+#[must_use]
+pub fn dealers_needed(core: &CertificateCore) -> usize {
+    core.holders_needed().to_write.min(core.holders.len()).max(core.threshold.get())
 }

@@ -14,7 +14,7 @@ use rand_core::{CryptoRng, RngCore};
 use super::dkg::{self, Dealt, Polynomial, Subshares};
 use super::message::{Body, FaultKind, FaultReport, Kind, Seen, SignedMessage, Vote};
 use super::transcript::{self, Refused, Session};
-use super::{Ceremony, OwnVotes, Participation, ShareSecret, VoteRefused, prf, sign_ready};
+use super::{Ceremony, OwnVotes, Participation, PrfKeys, ShareSecret, VoteRefused, sign_ready};
 use crate::base::id::{Digest, NodeId};
 use crate::base::identity::{Identity, PublicKey};
 use crate::base::step::Step;
@@ -216,14 +216,13 @@ impl Generate {
         identity: &Identity,
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Result<(Self, Step<Effect>), StartRefused> {
-        let is_post_quantum = false;
-        Self::start_with(start, is_post_quantum, identity, rng)
+        Self::start_with(start, PrfKeys::None, identity, rng)
     }
 
-    /// Like [`Generate::start`]. A post-quantum version also gets a PRF key.
+    /// Like [`Generate::start`]. A post-quantum version also gets PRF keys.
     pub(crate) fn start_with(
         start: Start,
-        is_post_quantum: bool,
+        prf_keys: PrfKeys,
         identity: &Identity,
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Result<(Self, Step<Effect>), StartRefused> {
@@ -238,9 +237,8 @@ impl Generate {
             return Err(StartRefused::Keys);
         }
         let (secret, package) = dkg::draw(&ceremony, me, identity, rng).ok_or(StartRefused::Ceremony)?;
-        let (secret, package) =
-            if is_post_quantum { prf::contribute(secret, package, &ceremony, me, rng) } else { (secret, package) };
-        let mut session = Session::new(ceremony, me, keys, is_post_quantum);
+        let (secret, package) = prf_keys.contribute(secret, package, &ceremony, me, identity, rng);
+        let mut session = Session::new(ceremony, me, keys, prf_keys);
         let message = session.sign_and_record(None, Body::Round1 { package: package.clone() }, identity);
         let step = record(&session, Participation::Begun).effects(send_effects(&session, &message));
         Ok((Self { session, state: State::Commit(Commit { secret, own: (message.seen(), package) }) }, step))

@@ -73,8 +73,8 @@ crate::wire_struct!(Seen { body, signature });
 pub enum Body {
     /// Broadcast: the commitment to the sender's polynomial, and a proof of knowledge of its constant term.
     Round1 {
-        /// FROST's round-1 package, 71 + 32·t bytes. A post-quantum version adds 32: the hash of a contribution to the
-        /// PRF key.
+        /// FROST's round-1 package, 71 + 32·t bytes. A post-quantum version adds the hashes of the sender's secrets
+        /// for its PRF keys.
         package: Bytes,
     },
     /// Broadcast: the round-1 message of every roster node as the sender received it, including its own.
@@ -84,7 +84,7 @@ pub enum Body {
     },
     /// Private: the sender's polynomial evaluated at the receiver's id.
     Round2 {
-        /// FROST's round-2 package, 37 bytes. A post-quantum version adds 32: the sender's contribution to the PRF key.
+        /// FROST's round-2 package, 37 bytes. A post-quantum version adds the secrets that the receiver is to know.
         package: SecretBytes,
     },
 }

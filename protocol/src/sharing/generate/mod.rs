@@ -49,6 +49,7 @@ use crate::model::suite::in_group;
 
 pub use self::machine::{Advance, Effect, Generate, Ignored, Input, Phase, Start, StartRefused};
 pub use self::message::{FaultKind, FaultReport, SignedMessage, Vote};
+pub(crate) use self::prf::PrfKeys;
 pub use self::share::ShareSecret;
 
 /// One attempt of a share operation, as the replicated state records it. Every attempt takes the next epoch.

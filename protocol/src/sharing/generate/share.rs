@@ -5,20 +5,21 @@ use zeroize::Zeroizing;
 use crate::base::id::NodeId;
 use crate::base::limits;
 use crate::crypto::group::{Ed25519, Group, commit, scalar};
-use crate::crypto::prf::PrfKey;
 use crate::crypto::rsa::{Integer, RsaError};
 use crate::format::v1::certificate::CertificateCore;
+use crate::model::pieces::PieceList;
+use crate::model::seats::PIECES;
 use crate::model::suite::in_group;
 use crate::sharing::rsa::Sharing;
 
 /// A key share: a canonical scalar of 32 bytes, or an integer for RSA. It is wiped when dropped, and cannot be printed,
 /// cloned or compared.
 ///
-/// For a post-quantum version it also carries the PRF key, so that both are sent, sealed and erased together.
+/// For a post-quantum version it also carries PRF keys, so that all are sent, sealed and erased together.
 pub struct ShareSecret {
     value: Value,
-    /// The PRF key material. A holder has the key itself, and a custodian has one Shamir share of it from each dealer.
-    prf: Zeroizing<Vec<[u8; 32]>>,
+    /// A holder's pieces. A custodian has, for each piece, one Shamir share of it from each dealer.
+    pieces: PieceList,
 }
 
 enum Value {
@@ -27,12 +28,12 @@ enum Value {
     Integer(Integer),
 }
 
-/// The byte that precedes an encoded integer, which then has a length that no scalar and PRF key can have.
+/// The byte that precedes an encoded integer, which then has a length that no scalar with pieces can have.
 const INTEGER: u8 = 1;
 
 impl From<Integer> for ShareSecret {
     fn from(integer: Integer) -> Self {
-        Self { value: Value::Integer(integer), prf: Zeroizing::default() }
+        Self { value: Value::Integer(integer), pieces: Zeroizing::default() }
     }
 }
 
@@ -42,7 +43,7 @@ impl ShareSecret {
     pub fn new(bytes: &[u8; 32]) -> Self {
         let mut scalar = Box::new(Zeroizing::new([0; 32]));
         scalar.copy_from_slice(bytes);
-        Self { value: Value::Scalar(scalar), prf: Zeroizing::default() }
+        Self { value: Value::Scalar(scalar), pieces: Zeroizing::default() }
     }
     /// The secret bytes of the scalar; zeros for an RSA share.
     #[must_use]
@@ -71,12 +72,12 @@ impl ShareSecret {
         }, Rsa => Sharing::of(core).and_then(|sharing| sharing.check_share(node, self)).is_ok())
     }
 
-    /// Encodes the secret: the scalar followed by any PRF key material, or a marker byte followed by the integer.
+    /// Encodes the secret: the scalar followed by any pieces, or a marker byte followed by the integer.
     #[doc(hidden)]
     #[must_use]
     pub fn to_bytes(&self) -> Zeroizing<Vec<u8>> {
         Zeroizing::new(match &self.value {
-            Value::Scalar(scalar) => [scalar.as_slice(), self.prf.as_flattened()].concat(),
+            Value::Scalar(scalar) => [scalar.as_slice(), self.pieces.as_flattened()].concat(),
             Value::Integer(integer) => [[INTEGER].as_slice(), &integer.to_bytes()].concat(),
         })
     }
@@ -88,15 +89,24 @@ impl ShareSecret {
         if bytes.len() == 1 + Integer::BYTES {
             return Integer::from_bytes(bytes.strip_prefix(&[INTEGER])?).ok().map(Self::from);
         }
-        let ([scalar, prf @ ..], []) = bytes.as_chunks() else { return None };
-        (prf.len() <= limits::ROSTER_NODES).then(|| Self::new(scalar).with_prf(prf))
+        let ([scalar, pieces @ ..], []) = bytes.as_chunks() else { return None };
+        (pieces.len() <= PIECES * limits::ROSTER_NODES).then(|| Self::new(scalar).with_pieces(pieces))
     }
-    /// The PRF key, if the share carries the one that `core` commits to.
+    /// The PRF keys of `node`, if the share carries exactly those that `core` commits to. A classical version has none.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn prf_keys(&self, core: &CertificateCore, node: NodeId) -> Option<&[[u8; 32]]> {
+        let pieces = core.pieces();
+        let is_complete =
+            self.pieces.is_empty() != core.is_post_quantum() && pieces.are(&pieces.held_by(node), &self.pieces);
+        is_complete.then_some(self.pieces())
+    }
+
+    /// The only PRF key of a version without seats, if the share carries the one that `core` commits to.
     #[doc(hidden)]
     #[must_use]
     pub fn prf_key(&self, core: &CertificateCore) -> Option<&[u8; 32]> {
-        let [key] = self.prf() else { return None };
-        (core.prf_commitment() == Some(PrfKey::new(key).commitment())).then_some(key)
+        self.prf_keys(core, *core.roster.first()?)?.first().filter(|_| !core.has_seating())
     }
 
     /// The share of an RSA key.
@@ -109,19 +119,17 @@ impl ShareSecret {
             Value::Integer(integer) => Ok(integer),
         }
     }
-    pub(crate) fn prf(&self) -> &[[u8; 32]] {
-        &self.prf
+    pub(crate) fn pieces(&self) -> &[[u8; 32]] {
+        &self.pieces
     }
-    pub(crate) fn with_prf(self, prf: &[[u8; 32]]) -> Self {
-        Self { prf: Zeroizing::new(prf.to_vec()), ..self }
+
+    pub(crate) fn with_pieces(self, pieces: &[[u8; 32]]) -> Self {
+        Self { pieces: Zeroizing::new(pieces.to_vec()), ..self }
     }
-    /// Whether the share carries the PRF key of a post-quantum core, or no PRF key for any other core.
-    pub(crate) fn has_prf_of(&self, core: &CertificateCore) -> bool {
-        if core.is_post_quantum() { self.prf_key(core).is_some() } else { self.prf.is_empty() }
-    }
-    /// Whether the share, with its PRF key if one is required, is all that `node` needs in order to hold the key.
+
+    /// Whether the share, with its pieces, is all that `node` needs in order to hold the key.
     pub(crate) fn is_complete_for(&self, core: &CertificateCore, node: NodeId) -> bool {
-        self.is_share_of(core, node) && self.has_prf_of(core)
+        self.is_share_of(core, node) && self.prf_keys(core, node).is_some()
     }
 }
 

@@ -7,7 +7,7 @@ use frost_core::Identifier;
 
 use super::machine::Ignored;
 use super::message::{Body, Evidence, FaultKind, FaultReport, Kind, Seen, SignedMessage};
-use super::{Ceremony, dkg, package, prf, suite};
+use super::{Ceremony, PrfKeys, dkg, package, prf, suite};
 use crate::base::collect::CollectMap as _;
 use crate::base::id::{Digest, NodeId, Threshold};
 use crate::base::identity::{Identity, PublicKey, tagged_hash};
@@ -33,8 +33,8 @@ pub(super) struct Session {
     pub(super) ceremony: Ceremony,
     pub(super) digest: Digest,
     pub(super) me: NodeId,
-    /// Whether the packages also carry the contributions to a PRF key.
-    is_post_quantum: bool,
+    /// The PRF keys whose secrets the packages also carry.
+    prf_keys: PrfKeys,
     /// The identities of exactly the roster.
     keys: BTreeMap<NodeId, PublicKey>,
     /// At most one message per kind and sender. Messages of later rounds are buffered here.
@@ -45,21 +45,8 @@ pub(super) struct Session {
 
 impl Session {
     /// A session without messages. `keys` must be those of exactly the roster, which includes `me`.
-    pub(super) fn new(
-        ceremony: Ceremony,
-        me: NodeId,
-        keys: BTreeMap<NodeId, PublicKey>,
-        is_post_quantum: bool,
-    ) -> Self {
-        Self {
-            digest: ceremony.digest(),
-            ceremony,
-            me,
-            is_post_quantum,
-            keys,
-            inbox: BTreeMap::new(),
-            sent: Vec::new(),
-        }
+    pub(super) fn new(ceremony: Ceremony, me: NodeId, keys: BTreeMap<NodeId, PublicKey>, prf_keys: PrfKeys) -> Self {
+        Self { digest: ceremony.digest(), ceremony, me, prf_keys, keys, inbox: BTreeMap::new(), sent: Vec::new() }
     }
 
     /// The roster without this node, ascending.
@@ -123,7 +110,7 @@ impl Session {
             return Err(Refused::Ignored(Ignored::Repeat));
         }
         let is_signed = addressed && message.verifies(&self.ceremony.cluster, key);
-        if !is_signed || !self.is_well_formed(&message.body) {
+        if !is_signed || !self.is_well_formed(from, &message.body) {
             return Err(Refused::Fault(Box::new(FaultReport::new(FaultKind::BadMessage, [from]))));
         }
         match first {
@@ -139,17 +126,14 @@ impl Session {
         }
     }
 
-    fn is_well_formed(&self, body: &Body) -> bool {
+    fn is_well_formed(&self, from: NodeId, body: &Body) -> bool {
+        let secrets = |holder| self.prf_keys.secrets(&self.ceremony, from, holder).len();
         match body {
-            Body::Round1 { package } if self.is_post_quantum => {
-                package.0.split_last_chunk::<32>().is_some_and(|(package, _)| dkg::is_package(&self.ceremony, package))
-            }
-            Body::Round2 { package } if self.is_post_quantum => {
-                prf::split_subshare(package).is_some_and(|(subshare, _)| dkg::is_subshare(&self.ceremony, &subshare))
-            }
-            Body::Round1 { package } => dkg::is_package(&self.ceremony, &package.0),
+            Body::Round1 { package } => prf::split(&package.0, secrets(from))
+                .is_some_and(|(package, _)| dkg::is_package(&self.ceremony, package)),
             Body::Echo { seen } => seen.keys().eq(self.keys.keys()),
-            Body::Round2 { package } => dkg::is_subshare(&self.ceremony, package),
+            Body::Round2 { package } => prf::split(package.expose(), secrets(self.me))
+                .is_some_and(|(subshare, _)| dkg::is_subshare(&self.ceremony, &prf::secret_bytes(&[subshare]))),
         }
     }
 

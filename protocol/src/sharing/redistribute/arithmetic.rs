@@ -62,10 +62,5 @@ pub(crate) fn result<G: Group>(
     let identity = G::encode(&G::Point::identity());
     let is_zero = |node: &&NodeId| public.of(**node).is_none_or(|share| share == identity);
     let colluding: Vec<NodeId> = ceremony.holders.iter().filter(is_zero).copied().collect();
-    if colluding.is_empty() {
-        let core = ceremony.conclude(transcript, dealt, &public);
-        Ok(core.with_prf_commitment(base.prf_commitment()))
-    } else {
-        Err(colluding)
-    }
+    if colluding.is_empty() { Ok(ceremony.conclude(transcript, dealt, &public)) } else { Err(colluding) }
 }

@@ -7,6 +7,7 @@ use super::vote::commitments_digest;
 use super::{Chosen, DealingVote, SubshareMessage};
 use crate::base::id::{Digest, NodeId};
 use crate::base::identity::Identity;
+use crate::crypto::prf::PrfKey;
 use crate::sharing::generate::ShareSecret;
 
 /// The subshares received so far, and this node's acknowledgement of them.
@@ -71,9 +72,10 @@ impl Collect {
             let Some(commitments) = attempt.log.commitments(*dealer) else { continue };
             let Subshare::Unverified(bound, secret) = subshare else { continue };
             let bound = *bound == commitments_digest(&attempt.digest, *dealer, commitments);
+            let pieces = attempt.base.pieces().passed_on(*dealer, &attempt.pieces, attempt.me);
             let good = |secret: &ShareSecret| {
                 bound
-                    && secret.has_prf_of(&attempt.base)
+                    && attempt.pieces.are(&pieces, secret.pieces())
                     && attempt.vss().accepts(commitments, *dealer, attempt.me, secret)
             };
             *subshare = secret.take().filter(good).map_or(Subshare::Bad, Subshare::Good);
@@ -150,8 +152,10 @@ impl Collect {
         }
         let subshares: Option<Vec<_>> = chosen.dealers.iter().map(good).collect();
         let Some(subshares) = subshares else { return Sum::Missing };
-        let secret = attempt.vss().combine(&subshares);
-        let secret = secret.zip(subshares.first()).map(|(secret, (.., first))| secret.with_prf(first.prf()));
+        // A threshold of dealers has every piece between them.
+        let received = subshares.iter().flat_map(|(.., subshare)| subshare.pieces()).map(PrfKey::new);
+        let pieces = attempt.pieces.find(attempt.me, received);
+        let secret = attempt.vss().combine(&subshares).zip(pieces).map(|(secret, pieces)| secret.with_pieces(&pieces));
         let right = |secret: &ShareSecret| {
             attempt.ceremony.fits(&chosen.core) && secret.is_complete_for(&chosen.core, attempt.me)
         };

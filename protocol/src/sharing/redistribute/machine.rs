@@ -21,6 +21,7 @@ use crate::base::identity::{Identity, PublicKey};
 use crate::base::step::Step;
 use crate::base::wire::encode;
 use crate::format::v1::certificate::CertificateCore;
+use crate::model::pieces::{Pieces, select};
 use crate::sharing::generate::{
     Ceremony, FaultKind, FaultReport, OwnVotes, Participation, ShareSecret, Vote, VoteRefused, sign_ready,
 };
@@ -180,6 +181,8 @@ pub(super) struct Attempt {
     pub(super) ceremony: Ceremony,
     pub(super) digest: Digest,
     pub(super) base: CertificateCore,
+    /// The places of the version's pieces in the new epoch.
+    pub(super) pieces: Pieces,
     pub(super) me: NodeId,
     /// The identities of exactly the dealers and the holders.
     pub(super) keys: BTreeMap<NodeId, PublicKey>,
@@ -220,6 +223,17 @@ impl Redistribute {
         identity: &Identity,
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Result<(Self, Step<Effect>), StartRefused> {
+        let pieces = start.base.pieces();
+        Self::start_with(start, pieces, identity, rng)
+    }
+
+    /// Like [`Redistribute::start`], for an attempt that gives the version's pieces these places.
+    pub(crate) fn start_with(
+        start: Start,
+        pieces: Pieces,
+        identity: &Identity,
+        rng: &mut (impl RngCore + CryptoRng),
+    ) -> Result<(Self, Step<Effect>), StartRefused> {
         let Start { ceremony, base, me, mut keys, own, share } = start;
         if ceremony.check().is_err() || !ceremony.follows(&base) {
             return Err(StartRefused::Ceremony);
@@ -237,7 +251,7 @@ impl Redistribute {
         }
         let holds = ceremony.holders.contains(&me);
         let digest = ceremony.digest();
-        let attempt = Attempt { ceremony, digest, base, me, keys, log: Dealings::default() };
+        let attempt = Attempt { ceremony, digest, base, pieces, me, keys, log: Dealings::default() };
         let mut collect = Collect::new();
         let dealer = match share.filter(|share| own.participation.is_none() && attempt.may_deal(share)) {
             Some(share) => Some(attempt.deal(&share, &mut collect, identity, rng).ok_or(StartRefused::Ceremony)?),
@@ -420,9 +434,10 @@ impl Attempt {
     ) -> Option<Dealer> {
         let bridge::Dealing { commitments, subshares } = self.vss().deal(share, &self.ceremony.holders, rng)?;
         let bound = commitments_digest(&self.digest, self.me, &commitments);
+        let held = self.base.pieces().held_by(self.me);
         let mut messages = Vec::new();
         for (to, subshare) in subshares {
-            let subshare = subshare.with_prf(share.prf());
+            let subshare = subshare.with_pieces(&select(share.pieces(), &held, &self.pieces.held_by(to)));
             if to == self.me {
                 collect.keep_own(to, bound, subshare);
                 continue;

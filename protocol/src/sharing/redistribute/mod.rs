@@ -32,6 +32,7 @@ use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::NodeId;
 use crate::base::identity::PublicKey;
 use crate::format::v1::certificate::CertificateCore;
+use crate::model::pieces::Pieces;
 
 pub use self::machine::{Advance, Effect, Ignored, Input, Phase, Redistribute, Start, StartRefused};
 pub use self::vote::{DealingVote, SubshareMessage};
@@ -101,6 +102,18 @@ impl Dealings {
         vote: &DealingVote,
         key_of: impl Fn(NodeId) -> Option<PublicKey>,
     ) -> Result<(), Refusal> {
+        self.take_with(ceremony, base, &base.pieces(), vote, key_of)
+    }
+
+    /// Like [`Dealings::take`], for an attempt that gives the version's pieces these places.
+    pub(crate) fn take_with(
+        &mut self,
+        ceremony: &Ceremony,
+        base: &CertificateCore,
+        pieces: &Pieces,
+        vote: &DealingVote,
+        key_of: impl Fn(NodeId) -> Option<PublicKey>,
+    ) -> Result<(), Refusal> {
         if !ceremony.follows(base) {
             return Err(vote.refuse(ErrorCode::WrongState, "is for an attempt that does not begin from this epoch"));
         }
@@ -136,7 +149,8 @@ impl Dealings {
         }
         if before != (self.dealt.len(), self.progress()) {
             // An invalid result is not chosen. The vote that completed it is kept, because its voter is not at fault.
-            self.result = self.choose(ceremony, base).and_then(Result::ok);
+            let chosen = self.choose(ceremony, base).and_then(Result::ok);
+            self.result = chosen.map(|chosen| Chosen { core: chosen.core.with_pieces(pieces.clone()), ..chosen });
         }
         Ok(())
     }

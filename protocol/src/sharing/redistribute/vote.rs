@@ -9,14 +9,18 @@ use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{ClusterId, Digest, Epoch, NodeId, OperationId};
 use crate::base::identity::{Domain, Identity, PublicKey, Signature, tagged_hash};
 use crate::base::wire::{Wire, WireError, decode, encode, joined};
+use crate::model::seats::PIECES;
 use crate::sharing::generate::message::SecretBytes;
 use crate::sharing::generate::{Ceremony, ShareSecret};
 
-/// The size of the largest subshare message on a curve, which is that of a post-quantum version, in bytes. Any other
-/// has 32 fewer.
+/// The size of a subshare message on a curve that carries one PRF key, in bytes. That of a classical version has 32
+/// fewer.
 pub const MESSAGE_BYTES: usize = 201;
 /// The subshare message of an RSA key, bytes.
 pub const RSA_MESSAGE_BYTES: usize = 778;
+/// The size of the largest subshare message, which carries the most PRF keys, in bytes.
+#[doc(hidden)]
+pub const LARGEST_MESSAGE_BYTES: usize = MESSAGE_BYTES + 32 * (PIECES - 1);
 
 /// The digest that binds a subshare to its dealer's commitments: `H(ceremony || dealer || t commitments)`.
 #[must_use]
@@ -39,7 +43,7 @@ pub struct SubshareMessage {
     pub commitments: Digest,
     /// The dealer's signature over all other fields, with the subshare replaced by its digest.
     pub signature: Signature,
-    /// A canonical scalar and the PRF key of a post-quantum version, or an integer for RSA; secret.
+    /// A canonical scalar and PRF keys of a post-quantum version, or an integer for RSA; secret.
     pub subshare: SecretBytes,
 }
 crate::wire_struct!(SubshareMessage { ceremony, from, to, commitments, signature, subshare });
@@ -89,9 +93,9 @@ impl SubshareMessage {
     /// Parses the top-level encoding.
     ///
     /// # Errors
-    /// [`WireError`] when it is larger than [`RSA_MESSAGE_BYTES`] or was not made by [`SubshareMessage::to_bytes`].
+    /// [`WireError`] when it is larger than any valid message, or was not made by [`SubshareMessage::to_bytes`].
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, WireError> {
-        if bytes.len() > RSA_MESSAGE_BYTES {
+        if bytes.len() > LARGEST_MESSAGE_BYTES {
             return Err(WireError::Invalid("the size of a subshare message"));
         }
         decode(bytes)

@@ -5,10 +5,10 @@ use zeroize::Zeroizing;
 
 use super::{Fault, Secret, Terms, byte_length};
 use crate::base::id::Digest;
+use crate::base::party_set::PartySet;
 use crate::base::wire::Bytes;
 use crate::crypto::rsa::{EXPONENT, Element, Integer, Modulus, RsaError, SCALE};
 use crate::sharing::generate::ShareSecret;
-use crate::sharing::replicated::PartySet;
 
 const DIVISOR: NonZero<Limb> = NonZero::<Limb>::new_unwrap(Limb::from_u32(EXPONENT));
 /// The length of a residue modulo e.

@@ -13,6 +13,8 @@ use crate::crypto::prf::PrfKey;
 use crate::crypto::rsa::Integer;
 use crate::crypto::secrecy::testing::{classify, public, secret, secret_rng, sent, without_leaks};
 use crate::format::v1::certificate::CertificateCore;
+use crate::model::pieces::{Pieces, Placement, Seating, select};
+use crate::model::seats::Seats;
 use crate::sharing::generate::{Base, Ceremony, ShareSecret};
 use crate::sharing::rsa::tests::Shared;
 use crate::sharing::vss::{self, Vss};
@@ -93,6 +95,20 @@ fn a_secp256k1_key_is_reshared() {
 fn an_rsa_key_is_reshared() {
     let Shared { core, shares } = Shared::import(0, &[1, 2], 2);
     without_leaks(|| assert_eq!(reshare(&core, &shares).0.public_key, core.public_key));
+}
+
+#[test]
+fn the_keys_of_a_seat_are_found_checked_and_passed_on() {
+    let keys = [1, 2, 3, 4].map(|byte| [byte; 32]);
+    let placement = Placement::Seated(Seats::new(4, 1).unwrap(), Seats::at_generation(&nodes(&[1, 2, 3, 4])));
+    let pieces = Pieces::Many(Seating { placement, hashes: keys.map(|key| PrfKey::new(&key).hash()).into() });
+    let [first, second] = [1, 2].map(crate::testing::node);
+    without_leaks(|| {
+        let own = pieces.find(first, secret(keys).iter().rev().map(PrfKey::new)).unwrap();
+        let passed = select(&own, &pieces.held_by(first), &pieces.held_by(second));
+        assert!(pieces.are(&pieces.passed_on(first, &pieces, second), &passed));
+        assert_eq!(sent(passed.as_flattened()), keys[2..].as_flattened());
+    });
 }
 
 #[test]

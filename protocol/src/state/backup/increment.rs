@@ -170,27 +170,27 @@ impl Format {
                            hold: use the newest format and release";
             return Ok(Err(Refusal::new(ErrorCode::WrongState, message)));
         }
-        if self < Self::Third && includes_generated_rsa(tables)? {
-            let message = "backups include an RSA key that has a generated version or a rotation interval, which this \
-                           format of backups cannot hold: use the newest format and release";
+        if self < Self::Third && includes_later_key(tables)? {
+            let message = "backups include a key with seats, or an RSA key that has a generated version or a rotation \
+                           interval, which this format of backups cannot hold: use the newest format and release";
             return Ok(Err(Refusal::new(ErrorCode::WrongState, message)));
         }
         if self < Self::Second { steps::admit_released_format(tables) } else { Ok(Ok(())) }
     }
 }
 
-/// Whether a key that is included in backups, or soon will be, has a generated RSA version, or rotates to one by
-/// itself.
-fn includes_generated_rsa(tables: &impl Tables) -> Result<bool, StoreFault> {
-    let is_generated = |version: &VersionRecord| {
+/// Whether a key that is included in backups, or soon will be, has a version that needs the third format, or
+/// rotates to a generated RSA version by itself.
+fn includes_later_key(tables: &impl Tables) -> Result<bool, StoreFault> {
+    let is_later = |version: &VersionRecord| {
         version.state != KeyState::Destroyed && version.core().is_some_and(CertificateCore::needs_third_format)
     };
     for (id, inclusion) in by_key::<Inclusion>(tables, schema::INCLUSIONS)? {
-        if id.suite() != KeySuite::Rsa || inclusion.from_ms.is_none() {
+        if inclusion.from_ms.is_none() || !(id.suite() == KeySuite::Rsa || post_quantum::is_required(tables, &id)?) {
             continue;
         }
         let key: Option<KeyRecord> = read(tables, &schema::key_record(&id))?;
-        if key.as_ref().is_some_and(is_rotating_rsa) || records::versions(tables, &id)?.iter().any(is_generated) {
+        if key.as_ref().is_some_and(is_rotating_rsa) || records::versions(tables, &id)?.iter().any(is_later) {
             return Ok(true);
         }
     }
@@ -205,7 +205,7 @@ fn is_rotating_rsa(key: &KeyRecord) -> bool {
 impl CertificateCore {
     /// Whether a file with this sharing has the third format. Releases that lack it would blame the dealers.
     pub(crate) fn needs_third_format(&self) -> bool {
-        self.rsa_generation_threshold().is_some()
+        self.rsa_generation_threshold().is_some() || self.has_seating()
     }
 }
 

@@ -80,6 +80,9 @@ impl Table {
             Self::RSA_JOBS | Self::LINK_VOUCHERS | Self::PROPOSAL_VOUCHERS => Dropped(OfOldCluster),
             Self::STRICT | Self::SWITCH => Dropped(OfOldCluster),
             Self::COMMITTING => Dropped(OnlyAllows),
+            // A new version keeps at least the quantum threshold in the certificate of the one before.
+            Self::QUANTUM_THRESHOLDS => Dropped(OnlyAllows),
+            Self::SEATS => Dropped(OfOldCluster),
             Self::APPROVED_REPLACEMENTS => Dropped(OnlyAllows),
             // No session is restored, so neither is what ends one.
             Self::SESSIONS | Self::PRINCIPALS | Self::LINEAGES | Self::ENDED_SESSIONS => Dropped(OnlyAllows),

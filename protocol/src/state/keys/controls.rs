@@ -16,6 +16,7 @@ use crate::state::backup::updates::Updater;
 use crate::state::handler::{Executed, Execution, Handler, Query};
 use crate::state::records::{self, ClusterRecord, KeyRecord, VersionRecord};
 use crate::state::rules::Rules;
+use crate::state::shares::seats;
 use crate::state::shares::upkeep;
 use crate::state::{Stop, key_of, keys, refuse, secrets};
 
@@ -114,10 +115,11 @@ impl Handler for KeyCommand {
             Self::Create { .. }
             | Self::CreateWithSuite { .. }
             | Self::CreateWithRules { .. }
+            | Self::CreateWithSeats { .. }
             | Self::CreateRsa { .. } => generation::create(tables, cx),
             Self::RotateRsa { ref action, .. } => action.execute(tables, cx),
             Self::CancelGeneration(version) => generation::cancel(tables, cx, version),
-            Self::RotatePostQuantum(ref rotate) => {
+            Self::RotatePostQuantum(ref rotate) | Self::RotateWithSeats { action: ref rotate, .. } => {
                 post_quantum::require(tables, &key_of(tables, cx.body().key)?.id)?;
                 rotate.execute(tables, cx)
             }
@@ -127,19 +129,22 @@ impl Handler for KeyCommand {
             Self::ShowControls | Self::Attest { .. } => {
                 data_key(tables, cx.body().key).and_then(|_| cx.refuse_as_read())
             }
-            Self::ShowExposed | Self::ShowGeneration(_) => cx.refuse_as_read(),
+            Self::ShowExposed | Self::ShowSeats | Self::ShowGeneration(_) => cx.refuse_as_read(),
         }
     }
 
     fn read(&self, tables: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
         match self {
             Self::ShowExposed => Ok(encode(&post_quantum::exposed_versions(tables, &key_of(tables, cx.body.key)?.id)?)),
+            Self::ShowSeats => Ok(encode(&seats::histories(tables, &key_of(tables, cx.body.key)?.id)?)),
             // The node adds when it last used each version, its own attestation, or its progress.
             Self::ShowControls | Self::Attest { .. } | Self::ShowGeneration(_) => cx.not_from_tables(),
             Self::CreateRsa { .. } | Self::RotateRsa { .. } | Self::CancelGeneration(_) => cx.not_from_tables(),
             Self::Create { .. }
             | Self::CreateWithSuite { .. }
             | Self::CreateWithRules { .. }
+            | Self::CreateWithSeats { .. }
+            | Self::RotateWithSeats { .. }
             | Self::RotatePostQuantum(_)
             | Self::SetMinVersion(_)
             | Self::Reopen(_) => cx.not_from_tables(),
@@ -153,14 +158,19 @@ impl Handler for KeyCommand {
                 format!("the minimum version of key `{}` became {version}", saved.record.name)
             }),
             // The new version is lost, and the one that replaces it must not be weaker.
-            Self::RotatePostQuantum(_) => {
-                if let Some(id) = cx.body.key.filter(|id| updater.key(id).is_some()) {
-                    updater.change_supplement(|saved| saved.keys.entry(id).or_default().is_post_quantum = true);
+            Self::RotatePostQuantum(_) | Self::RotateWithSeats { .. } => {
+                let Some(id) = cx.body.key else { return };
+                let Some(name) = updater.key(&id).map(|saved| saved.record.name.clone()) else { return };
+                updater.change_supplement(|saved| saved.keys.entry(id).or_default().is_post_quantum = true);
+                if let Self::RotateWithSeats { quantum_threshold, .. } = self {
+                    updater
+                        .report_lost(format!("key `{name}` was rotated with --quantum-threshold {quantum_threshold}"));
                 }
             }
             // A later key is not in the backup, and the outcome of a reopening states the new state of its version.
             Self::Create { .. } | Self::CreateWithSuite { .. } | Self::CreateWithRules { .. } | Self::Reopen(_) => {}
             Self::CreateRsa { .. } | Self::RotateRsa { .. } | Self::CancelGeneration(_) => {}
+            Self::CreateWithSeats { .. } | Self::ShowSeats => {}
             Self::ShowControls | Self::ShowExposed | Self::Attest { .. } | Self::ShowGeneration(_) => {}
         }
     }

@@ -17,6 +17,7 @@ use crate::format::v1::key::Suite;
 use crate::model::change::Change;
 use crate::model::lifecycle::KeyState;
 use crate::model::roster::RosterPlan;
+use crate::model::seats::QuantumThreshold;
 use crate::model::suite::{KeySuite, RsaSize};
 use crate::state::access::{policies, tenants};
 use crate::state::backup::inclusions;
@@ -29,8 +30,8 @@ use crate::state::{Stop, key_of, operation_id, refuse};
 
 /// Where a new version's shares come from.
 enum Source {
-    /// A key generation on a curve, or an import. Neither is queued.
-    Direct,
+    /// A key generation on a curve, with the quantum threshold that its request names, or an import. Neither is queued.
+    Direct(Option<QuantumThreshold>),
     /// The queue of RSA generations. Without a size, the version has that of the current one.
     Rsa(Option<RsaSize>, Account),
 }
@@ -78,7 +79,7 @@ pub(crate) fn create(tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result
     classes::check_new(tables, policy, plan)?;
     let source = match asked.rsa_size {
         Some(size) => Source::Rsa(Some(size), Account::of(tables, cx.client)?),
-        None => Source::Direct,
+        None => Source::Direct(body.action.quantum_threshold()),
     };
     let placement = Placement::generated(plan, absent(cx, id.suite(), &source)?)?;
     if let Some(ceremony) = ceremony {
@@ -176,7 +177,7 @@ pub(crate) fn rotate(
     let size = if let Command::Key(KeyCommand::RotateRsa { size, .. }) = cx.body().action { Some(size) } else { None };
     let source = match (key.id.suite(), size) {
         (KeySuite::Rsa, _) => Source::Rsa(size, Account::of(tables, cx.client)?),
-        (_, None) => Source::Direct,
+        (_, None) => Source::Direct(cx.body().action.quantum_threshold()),
         (suite, Some(_)) => {
             let message = format!("key `{}` has suite {suite}, and only an RSA key has a size", key.name);
             return refuse(ErrorCode::InvalidArgument, message);
@@ -192,7 +193,7 @@ pub(super) fn add_imported_version(
     plan: &RosterPlan,
     expires_ms: Option<u64>,
 ) -> Result<Change, Stop> {
-    add_version(tables, cx, plan, Source::Direct, expires_ms)
+    add_version(tables, cx, plan, Source::Direct(None), expires_ms)
 }
 
 fn add_version(
@@ -243,7 +244,7 @@ pub(crate) fn renew(
     let source = if key.id.suite() == KeySuite::Rsa {
         Source::Rsa(None, Account::Schedule(tenants::owning(tables, key.name.as_str())?))
     } else {
-        Source::Direct
+        Source::Direct(None)
     };
     let place = |before: &VersionRecord| {
         Ok(Placement {
@@ -331,10 +332,13 @@ fn begin(
     source: Source,
     expires_ms: Option<u64>,
 ) -> Result<Change, Stop> {
-    if let Source::Rsa(size, account) = source {
-        placement = rsa_jobs::choose_generators(placement)?;
-        let size = size.map_or_else(|| successor_size(tables, key), Ok)?;
-        Job::new(tables, operation_id(&key.id, key.latest), size, account)?.store(tables);
+    match source {
+        Source::Direct(quantum_threshold) => post_quantum::plan_seats(tables, key, &placement, quantum_threshold)?,
+        Source::Rsa(size, account) => {
+            placement = rsa_jobs::choose_generators(placement)?;
+            let size = size.map_or_else(|| successor_size(tables, key), Ok)?;
+            Job::new(tables, operation_id(&key.id, key.latest), size, account)?.store(tables);
+        }
     }
     let Placement { plan, awaited } = placement;
     let version = VersionRecord {

@@ -1,18 +1,23 @@
-//! Which keys get post-quantum versions (`docs/spec/post-quantum.md`). Once a key has asked for one, all its later
-//! versions are. Every holder knows a version's PRF key, so one lost holder exposes it.
+//! Which keys get post-quantum versions, with which quantum threshold, and which of those lost nodes have exposed
+//! (`docs/spec/post-quantum.md`). Once a key has asked for such a version, all its later versions are post-quantum.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::degraded::Placement;
 use crate::base::error::{ErrorCode, Refusal};
-use crate::base::id::{KeyId, KeyVersion, NodeId};
+use crate::base::id::{KeyId, KeyVersion, NodeId, Threshold};
 use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::command::request::check_post_quantum;
 use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::CertificateCore;
+use crate::model::pieces::Pieces;
+use crate::model::seats::{QuantumThreshold, Seats};
 use crate::model::settings::Setting;
-use crate::state::cluster::settings;
-use crate::state::records::{self, ClusterRecord, VersionRecord};
+use crate::sharing::generate::PrfKeys;
+use crate::state::cluster::{settings, strict};
+use crate::state::records::{self, ClusterRecord, KeyRecord, VersionRecord};
 use crate::state::rules::Rules;
+use crate::state::shares::seats::{self, SeatHistory};
 use crate::state::shares::share_records::leaked_holders;
 use crate::state::{Stop, refuse};
 
@@ -46,10 +51,104 @@ pub(super) fn inherit(tables: &mut Transaction<'_>, key: &KeyId, parent: Option<
     Ok(())
 }
 
-/// Refuses the result of a key generation that lacks a PRF key which was asked for, or has one which was not.
+/// The tolerance of a key's current version; 0 if it has no seats.
+fn current_tolerance(tables: &impl Tables, key: &KeyRecord) -> Result<u8, StoreFault> {
+    let seats = super::current(tables, key)?.and_then(|version| version.core()?.pieces().seats());
+    Ok(seats.map_or(0, Seats::tolerance))
+}
+
+/// The quantum threshold of a key's next version, if no request names one: that which was last chosen for the key.
+/// Otherwise it is no lower than before, follows the key's parent as far as the shape allows, and in a strict cluster is
+/// at least the automatic one.
+fn inherited_threshold(
+    tables: &impl Tables,
+    key: &KeyRecord,
+    threshold: Threshold,
+    nodes: usize,
+) -> Result<u8, StoreFault> {
+    if let Some(chosen) = read(tables, &schema::quantum_threshold(&key.id))? {
+        return Ok(chosen);
+    }
+    let mut tolerance = current_tolerance(tables, key)?;
+    let mut is_automatic = strict::is_strict(tables)?;
+    if let Some(parent) =
+        key.parent.map(|id| read::<KeyRecord>(tables, &schema::key_record(&id))).transpose()?.flatten()
+    {
+        tolerance =
+            tolerance.max(current_tolerance(tables, &parent)?.min(Seats::highest_tolerance(threshold, nodes, 0)));
+        is_automatic &= tables.get(&schema::quantum_threshold(&parent.id))?.is_none();
+    }
+    if is_automatic {
+        tolerance = tolerance.max(Seats::highest_tolerance(threshold, nodes, 1));
+    }
+    Ok(tolerance + 1)
+}
+
+/// Decides and records the seats of a key's latest version, which is about to be generated. Writes nothing if it is
+/// refused.
+pub(super) fn plan_seats(
+    tables: &mut Transaction<'_>,
+    key: &KeyRecord,
+    placement: &Placement,
+    asked: Option<QuantumThreshold>,
+) -> Result<(), Stop> {
+    if !Rules::in_force(tables)?.has_seats || !is_required(tables, &key.id)? {
+        return Ok(());
+    }
+    let threshold = placement.plan.threshold;
+    let nodes = placement.intended_holders();
+    let wanted = match asked {
+        Some(asked) => asked,
+        None => QuantumThreshold::Holders(inherited_threshold(tables, key, threshold, nodes)?),
+    };
+    if let Some(seats) = Seats::new(nodes, wanted.resolve(threshold, nodes)? - 1) {
+        if !placement.awaited.is_empty() {
+            let message = format!(
+                "key `{}` has a quantum threshold above 1, and is generated only while its whole roster is up: bring the \
+                 node back, or name the nodes that are up with --roster",
+                key.name
+            );
+            return refuse(ErrorCode::InvalidArgument, message);
+        }
+        seats::reserve(tables, &key.id, key.latest, seats);
+    }
+    match asked {
+        Some(QuantumThreshold::Holders(count)) => tables.put(schema::quantum_threshold(&key.id), &count),
+        Some(QuantumThreshold::Auto) => tables.remove(schema::quantum_threshold(&key.id)),
+        None => {}
+    }
+    Ok(())
+}
+
+/// Whether a version's roster could generate a successor with the same quantum threshold.
+#[must_use]
+pub fn can_keep_seats(version: &VersionRecord) -> bool {
+    let seats = version.core().and_then(|core| core.pieces().seats());
+    seats.is_none_or(|seats| seats.tolerance() <= Seats::highest_tolerance(version.threshold, version.roster.len(), 0))
+}
+
+/// The PRF keys that the generation of a pending version is to produce.
+pub(crate) fn prf_keys(tables: &impl Tables, key: &KeyId, version: KeyVersion) -> Result<PrfKeys, StoreFault> {
+    Ok(match seats::reserved(tables, key, version)? {
+        Some(seats) => PrfKeys::Seated(seats),
+        None if is_required(tables, key)? => PrfKeys::One,
+        None => PrfKeys::None,
+    })
+}
+
+/// Refuses the result of a key generation that has other PRF keys than were asked for.
 pub(crate) fn check_generated(tables: &impl Tables, core: &CertificateCore) -> Result<(), Stop> {
-    if Rules::in_force(tables)?.has_post_quantum && core.is_post_quantum() != is_required(tables, &core.key)? {
-        return refuse(ErrorCode::WrongState, "the vote disagrees on whether the version is post-quantum");
+    let pieces = core.pieces();
+    let is_as_asked = match prf_keys(tables, &core.key, core.version)? {
+        PrfKeys::None => pieces == Pieces::None,
+        PrfKeys::One => matches!(pieces, Pieces::One(_)),
+        PrfKeys::Seated(seats) => pieces.seated() == Some((seats, &Seats::at_generation(&core.roster))),
+    };
+    if Rules::in_force(tables)?.has_post_quantum && !is_as_asked {
+        return refuse(
+            ErrorCode::WrongState,
+            "the vote disagrees on whether the version is post-quantum, or on its seats",
+        );
     }
     Ok(())
 }
@@ -75,8 +174,8 @@ pub(crate) fn note_erasure(
     Ok(())
 }
 
-/// The former members that may know a version's PRF key: those that left without proving its erasure, and those that
-/// held it once and were removed as lost. `None` if the version is not exposed.
+/// The former members that may know a version's PRF keys: those that left without proving their erasure, and those
+/// that held one once and were removed as lost. `None` if the version is not exposed, because together they lack one.
 ///
 /// The nodes of a cluster that the version was restored from are not listed, so the set may be empty.
 ///
@@ -84,6 +183,9 @@ pub(crate) fn note_erasure(
 /// [`StoreFault`] when the tables cannot be read.
 pub fn exposed_to(tables: &impl Tables, version: &VersionRecord) -> Result<Option<BTreeSet<NodeId>>, StoreFault> {
     let Some(core) = version.core().filter(|core| core.is_post_quantum()) else { return Ok(None) };
+    if let Some(history) = SeatHistory::of(tables, version)? {
+        return Ok((history.margin() == 0).then_some(history.lost));
+    }
     let mut nodes = leaked_holders(&version.shares, &records::left(tables, version)?);
     for node in former_holders(tables, core)? {
         nodes.extend(tables.get(&schema::lost_member(node))?.map(|_| node));

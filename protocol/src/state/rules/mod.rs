@@ -140,6 +140,8 @@ pub(crate) struct Rules {
     pub(crate) has_strictness: bool,
     /// Whether RSA versions are generated, also by a rotation, and a certificate says so.
     pub(crate) generates_rsa: bool,
+    /// Whether a version can have seats.
+    pub(crate) has_seats: bool,
     /// Whether a proposal to sign a migration statement also waits for the approvals of a rotation.
     pub(crate) approves_migrations: bool,
 }
@@ -210,7 +212,7 @@ impl Rules {
 
     /// Whether releases that stop at this version can read a certificate core. To them a later extension is malformed.
     pub(crate) fn knows_extensions_of(&self, core: &CertificateCore) -> bool {
-        self.generates_rsa || core.rsa_generation_threshold().is_none()
+        (self.generates_rsa || core.rsa_generation_threshold().is_none()) && (self.has_seats || !core.has_seating())
     }
 
     /// The rules of the version in the tables.
@@ -222,6 +224,7 @@ impl Rules {
         LargeRequests {
             bytes: self.request_bytes,
             has_rsa: self.has_import,
+            has_seats: self.has_seats,
             has_atomic_changes: self.has_atomic_changes,
             has_delegation: self.has_delegation,
             has_stored_certificates: self.has_stored_certificates,

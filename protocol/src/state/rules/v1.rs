@@ -64,6 +64,7 @@ pub(super) const RULES: Rules = Rules {
     has_large_labels: false,
     has_strictness: false,
     generates_rsa: false,
+    has_seats: false,
     approves_migrations: false,
 };
 

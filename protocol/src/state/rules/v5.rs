@@ -16,6 +16,7 @@ pub(super) const RULES: Rules = Rules {
     has_large_labels: true,
     has_strictness: true,
     generates_rsa: true,
+    has_seats: true,
     approves_migrations: true,
     ..v4::RULES
 };
@@ -27,7 +28,8 @@ const TAGS: Tags = &[
     ("ClientCommand", &[5..=9]),
     ("Collection", &[5..=7]),
     ("Delegation", &[12..=14]),
-    ("KeyCommand", &[10..=13]),
+    ("KeyCommand", &[10..=16]),
+    ("QuantumThreshold", &[1..=2]),
     ("Record", &[5..=8]),
     ("RecordId", &[5..=8]),
     ("RsaSize", &[1..=3]),

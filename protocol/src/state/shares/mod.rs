@@ -3,6 +3,7 @@
 
 pub(crate) mod operations;
 pub(crate) mod redistributions;
+pub(crate) mod seats;
 pub(crate) mod share_records;
 pub(crate) mod turns;
 pub(crate) mod upkeep;

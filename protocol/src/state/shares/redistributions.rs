@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use super::seats::{self, Assignment};
 use super::{operations, turns};
 use crate::base::error::{Detail, ErrorCode, Refusal};
 use crate::base::id::{KeyId, KeyVersion, NodeId, Threshold};
@@ -73,6 +74,13 @@ pub(crate) fn begin_requested(
                     "the ML-DSA keys of key `{0}` cannot be reshared: use `symbolon key rotate {0}` to make a version with \
                      another roster or threshold",
                     key.name
+                );
+                return refuse(ErrorCode::InvalidArgument, message);
+            }
+            if !placement.awaited.is_empty() && version.core().is_some_and(|core| core.seats().is_some()) {
+                let message = format!(
+                    "version {} of key `{}` has seats, and is never degraded: bring more holders back",
+                    version.number, key.name
                 );
                 return refuse(ErrorCode::InvalidArgument, message);
             }
@@ -153,6 +161,7 @@ pub(crate) fn begin(
         epoch,
         base: Some(Base { core: base.digest(), dealers }),
     };
+    let assignment = Assignment::plan(tables, &base, &ceremony)?;
     let deadline_ms = turns::deadline_ms(tables, cluster, &ceremony)?;
     let record = OperationRecord {
         trigger: target.trigger,
@@ -165,6 +174,7 @@ pub(crate) fn begin(
         moved: Some(Moved { base, dealings: Dealings::default() }),
     };
     turns::begin(tables, record)?;
+    assignment.into_iter().for_each(|assignment| assignment.store(tables));
     tables.put(schema::version(&key.id, version.number), &version);
     Ok(Change::ResharingBegun { key: key.id, version: version.number, epoch })
 }
@@ -187,7 +197,7 @@ fn parties(
         let message = format!("{} holders must deal their shares, but only {} can", base.threshold, dealers.len());
         return Err(Refusal::new(ErrorCode::BelowThreshold, message).with("unreachable", listed(target.absent)).into());
     }
-    let least = min_holders(target.roster.len(), target.threshold);
+    let least = min_holders(base, target.roster.len(), target.threshold);
     if holders.len() < least {
         let message = format!(
             "{least} of the {} nodes of the roster must take new shares, but only {} can",
@@ -213,11 +223,11 @@ fn withholding(cluster: &ClusterRecord, version: &VersionRecord) -> Vec<NodeId> 
     core.holders.iter().copied().filter(|node| !certificate.activated.contains_key(node)).collect()
 }
 
-/// The minimum number of new holders: threshold + 1, so that one share can be lost, or the whole roster if that is
-/// smaller.
-fn min_holders(roster: usize, threshold: Threshold) -> usize {
-    let enough = threshold.get() + 1;
-    if roster < enough { roster } else { enough }
+/// The minimum number of new holders: threshold + 1, so that one share can be lost, and with seats enough to write. A
+/// smaller roster is needed whole.
+fn min_holders(base: &CertificateCore, roster: usize, threshold: Threshold) -> usize {
+    let writers = base.pieces().seats().map_or(0, |seats| seats.writers(base.threshold));
+    roster.min(writers.max(threshold.get() + 1))
 }
 
 /// Records a dealer's commitments or a holder's acknowledgement.
@@ -231,7 +241,8 @@ pub(crate) fn deal(tables: &mut Transaction<'_>, vote: &DealingVote) -> Result<O
         );
     };
     let keys = operations::identities(tables, &[vote.node()])?;
-    moved.dealings.take(ceremony, &moved.base, vote, |node| keys.get(&node).copied())?;
+    let pieces = seats::pieces_after(tables, &moved.base, ceremony)?;
+    moved.dealings.take_with(ceremony, &moved.base, &pieces, vote, |node| keys.get(&node).copied())?;
     tables.put(schema::operation(&ceremony.operation), &running);
     Ok(Outcome::Advanced { operation: ceremony.operation })
 }
@@ -354,7 +365,7 @@ fn exclude_suspects(running: &mut OperationRecord, departed: &[NodeId]) -> Vec<N
     if moved.dealings.result.is_some() {
         holders.extend(ceremony.holders.iter().filter(|node| !running.ready.contains_key(node)));
     }
-    let least = min_holders(ceremony.roster.len(), ceremony.threshold);
+    let least = min_holders(&moved.base, ceremony.roster.len(), ceremony.threshold);
     exclude(&mut ceremony.holders, &holders, least);
     if let Some(base) = &mut ceremony.base {
         exclude(&mut base.dealers, &dealers, moved.base.threshold.get());

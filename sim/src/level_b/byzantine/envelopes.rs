@@ -35,7 +35,7 @@ impl EnvelopeLie {
     pub(crate) fn falsify_own(self, recipient: &Recipient, reply: &mut Reply) -> Option<()> {
         let (_, mut content) = recipient.unseal(reply)?;
         *match self {
-            Self::PrfValue if reply.claims.iter().all(|claim| claim.is_post_quantum) => {
+            Self::PrfValue if reply.claims.iter().all(|claim| claim.prf_keys > 0) => {
                 // Each request has one item, so its value is one of the last words.
                 let first = content.len().checked_sub(32 * reply.claims.len())?;
                 content.get_mut(first)?
@@ -56,8 +56,11 @@ impl EnvelopeLie {
             }
             Self::Omit => served.for_each(|served| _ = served.replies.pop()),
             Self::Strip => {
-                served.for_each(|served| Arc::make_mut(&mut served.core).transcript = Digest::from_bytes([0; 32]));
-                replies.iter_mut().flat_map(|reply| &mut reply.claims).for_each(|claim| claim.is_post_quantum = false);
+                for core in served.map(|served| Arc::make_mut(&mut served.core)) {
+                    core.transcript = Digest::from_bytes([0; 32]);
+                    core.verifying_shares.truncate(core.roster.len());
+                }
+                replies.iter_mut().flat_map(|reply| &mut reply.claims).for_each(|claim| claim.prf_keys = 0);
             }
             Self::PrfValue | Self::Proof => {}
         }

@@ -10,7 +10,7 @@ use symbolon_node::core::shares::unseal;
 use symbolon_node::store::{Column, Store as _};
 use symbolon_protocol::generate::ShareSecret;
 use symbolon_protocol::history;
-use symbolon_protocol::id::{Digest, Epoch, NodeId};
+use symbolon_protocol::id::{Digest, Epoch, KeyId, NodeId};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::schema::{private, replicated};
 use symbolon_protocol::state::records::{self, AttemptRecord, Trigger, VersionRecord};
@@ -120,22 +120,29 @@ impl Cluster {
         Ok(self.unsealed()?.iter().map(|share| *share.expose()).collect())
     }
 
-    /// The PRF keys on the nodes that run, one for each share of a post-quantum version.
+    /// The PRF keys on the nodes that run.
     pub(crate) fn prf_keys(&self) -> Result<Vec<[u8; 32]>, String> {
-        let after_scalar = |share: &ShareSecret| share.to_bytes().as_chunks().0.get(1).copied();
-        Ok(self.unsealed()?.iter().filter_map(after_scalar).collect())
+        Ok(self.unsealed()?.iter().flat_map(prf_keys_in).collect())
+    }
+
+    /// The PRF keys that a running node has of one key, in all of its versions and epochs.
+    pub(crate) fn prf_keys_on(&self, on: NodeId, key: &KeyId) -> Result<Vec<[u8; 32]>, String> {
+        let prefix = [private::SHARES, key.as_bytes()].concat();
+        Ok(self.unsealed_on(on, &prefix)?.iter().flat_map(prf_keys_in).collect())
     }
 
     fn unsealed(&self) -> Result<Vec<ShareSecret>, String> {
         let mut shares = Vec::new();
-        for node in lock(&self.nodes).values() {
-            let records =
-                node.store.scan(Column::Private, private::SHARES, b"", usize::MAX).map_err(|e| e.to_string())?;
-            for (key, record) in records {
-                shares.push(unseal(&node.vault, &key, &record)?);
-            }
+        for on in self.running() {
+            shares.append(&mut self.unsealed_on(on, private::SHARES)?);
         }
         Ok(shares)
+    }
+
+    fn unsealed_on(&self, on: NodeId, prefix: &[u8]) -> Result<Vec<ShareSecret>, String> {
+        let node = self.node(on)?;
+        let records = node.store.scan(Column::Private, prefix, b"", usize::MAX).map_err(|e| e.to_string())?;
+        records.iter().map(|(key, record)| unseal(&node.vault, key, record)).collect()
     }
 
     /// Whether a secret lies as it is on the disk of a node that runs.
@@ -241,6 +248,11 @@ impl Cluster {
         self.trace.note("histories are equal", root.as_bytes());
         Ok(())
     }
+}
+
+/// What follows the scalar in a share on a curve.
+fn prf_keys_in(share: &ShareSecret) -> Vec<[u8; 32]> {
+    share.to_bytes().as_chunks().0.iter().skip(1).copied().collect()
 }
 
 /// Whether a node proved that its shares of an epoch are erased. Of an epoch that is over and in no list any more everybody did,

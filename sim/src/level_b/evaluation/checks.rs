@@ -24,6 +24,8 @@ pub(crate) const NODES_BLIND: &str = "nodes-blind";
 pub(crate) const PRF_SEALED: &str = "prf-key-sealed";
 /// A post-quantum version is never served without its PRF values, and no later version of its key is classical.
 pub(crate) const NOT_STRIPPED: &str = "prf-key-not-stripped";
+/// No node ever has the PRF keys of two seats of a version.
+pub(crate) const ONE_SEAT: &str = "one-seat";
 /// No honest holder acknowledges a false dealing.
 pub(crate) const DEALING_REJECTED: &str = "false-dealing-rejected";
 /// A staged version encrypts nothing until its backup is complete.
@@ -49,6 +51,7 @@ pub(crate) enum Bug {
     NeverAsksEveryone,
     LeaksReplyKey,
     ExposesPrfKeys,
+    ForgetsSeats,
     LeaksWholeKey,
     TrustsDealer,
     LostDeletion,

@@ -9,7 +9,7 @@ use symbolon_node::core::{Collected, Served};
 use symbolon_protocol::evaluate::{Flaw, Operation, Output};
 use symbolon_protocol::id::{KeyVersion, NodeId};
 use symbolon_protocol::identity::PublicKey;
-use symbolon_protocol::internal::envelope::{Enclosed, Envelope, Opened, Proved, Recipient, Reply};
+use symbolon_protocol::internal::envelope::{Decryption, Enclosed, Envelope, Opened, Proved, Recipient, Reply};
 use symbolon_protocol::wire::encode;
 
 use super::checks::{Bug, SAME_OUTPUT};
@@ -201,7 +201,10 @@ impl User<'_> {
         if let Some(honest) = Proved::outvoted(&certified, &partials).iter().find(|node| !lies(node)) {
             return Err(format!("{NO_FALSE_BLAME}: the PRF value of honest node {honest} was outvoted").into());
         }
-        let combined = Proved::combine(&certified, &digest, &partials);
+        let combined = match &question.ciphertext {
+            Some(ciphertext) => Proved::decrypt(&certified, &digest, &partials, &[ciphertext]).and_then(certain),
+            None => Proved::combine(&certified, &digest, &partials),
+        };
         self.library.has_noticed.update(|before| before || combined.is_err());
         let output = match combined {
             Err(Flaw::Disputed) => return Ok(Verdict::Disputed),
@@ -211,5 +214,13 @@ impl User<'_> {
         self.library.keep_secret("an output", output.expose());
         cluster.trace.note("evaluated in an envelope", output.expose());
         Ok(Verdict::Proved(certified.version, output))
+    }
+}
+
+/// A doubtful decryption is handled like a dispute: every holder is asked.
+fn certain(decryption: Decryption) -> Result<Vec<Output>, Flaw> {
+    match decryption {
+        Decryption::Certain(outputs) => Ok(outputs),
+        Decryption::Doubtful(..) => Err(Flaw::Disputed),
     }
 }

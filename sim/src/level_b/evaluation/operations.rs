@@ -22,7 +22,8 @@ impl Question {
     /// The question whose output opens a ciphertext, if the operation and the context are right.
     pub(crate) fn about(ciphertext: &Ciphertext, operation: Operation, context: &EncryptionContext) -> Self {
         let header = &ciphertext.header;
-        Self::new(header.key, Some(header.version), operation, header.item(context.clone()))
+        let ciphertext = operation.decrypts().then(|| ciphertext.clone());
+        Self { ciphertext, ..Self::new(header.key, Some(header.version), operation, header.item(context.clone())) }
     }
 }
 

@@ -111,7 +111,7 @@ impl DataWorld {
     }
 
     /// Verifies the certificate of the current version, for all clients.
-    async fn certify(&self, on: NodeId, view: &KeyView) -> Result<(), String> {
+    pub(super) async fn certify(&self, on: NodeId, view: &KeyView) -> Result<(), String> {
         let version = view.current.ok_or("a new key has no current version")?;
         let certificate = self.client.certified_version(on, view, version).await?;
         self.library().certified.borrow_mut().insert((view.id, version), certificate.core);

@@ -49,7 +49,7 @@ pub(super) async fn play(seed: u64, bug: Option<Bug>) -> Result<String, String> 
     world.report(None).await
 }
 
-async fn endure(
+pub(super) async fn endure(
     world: &DataWorld,
     archive: &mut Archive<'_>,
     byzantine_nodes: &[NodeId],

@@ -13,10 +13,10 @@ use symbolon_tests::{Cluster, PATIENCE, Shell, hurt, skip, stopped, wait_until};
 use super::start;
 use crate::backup::{GOOD_BACKUP, deal_directory, forge_handover, successor, with_custodians};
 
-const WRITE: &str = "echo text >plain; symbolon encrypt data plain --out file --context tenant=a
+pub(super) const WRITE: &str = "echo text >plain; symbolon encrypt data plain --out file --context tenant=a
     symbolon datakey new data --out wrapped --key-out key; echo value | symbolon secret put db --key data
     symbolon derive tokens disk >derived; symbolon mac tokens plain >tag";
-const READ: &str =
+pub(super) const READ: &str =
     "symbolon decrypt file --context tenant=a | cmp - plain; symbolon datakey unwrap wrapped --out - | cmp - key
     test $(symbolon secret get db) = value
     symbolon derive tokens disk --version 1 | cmp - derived; symbolon mac tokens plain --verify $(cat tag)";
@@ -40,7 +40,7 @@ fn create(sh: &Shell, options: &str) {
     .prints("post-quantum");
 }
 
-async fn current_core(cluster: &Cluster) -> CertificateCore {
+pub(super) async fn current_core(cluster: &Cluster) -> CertificateCore {
     let key = cluster.cli().library().await.show_key(&"data".parse().unwrap()).await.unwrap();
     key.any_current().unwrap().core.clone()
 }

@@ -118,7 +118,7 @@ fn dictates_a_prf_value(cluster: &mut Cluster) -> bool {
         for genuine in &mut answer.replies {
             let (share, forger) = &holders[usize::from(genuine.node.get()) - 1];
             let share = HolderShare::new(genuine.node, (*share).into(), &key).unwrap();
-            *genuine = forge_reply(&offer, &request, share, Some(&[66; 32]), 1, forger, &mut OsRng).unwrap();
+            *genuine = forge_reply(&offer, &request, share, &[[66; 32]], 1, forger, &mut OsRng).unwrap();
         }
         SignReply { envelope: encode(&answer).into(), ..reply }
     };

@@ -18,6 +18,7 @@ enum Harm {
     ComputesKey,
     ControlsKey,
     NeedsOneHolder,
+    NeedsSeveralHolders,
     None,
 }
 
@@ -27,6 +28,9 @@ impl Harm {
             (Some(_), _) => Self::ComputesKey,
             (None, Strictness::Off) => Self::ControlsKey,
             (None, Strictness::Strict) if key.purpose() == KeyPurpose::Sign => Self::None,
+            (None, Strictness::Strict) if key.in_use().all(|version| version.quantum_margin > 1) => {
+                Self::NeedsSeveralHolders
+            }
             (None, Strictness::Strict) => Self::NeedsOneHolder,
         }
     }
@@ -38,6 +42,7 @@ impl Harm {
                 "The attacker uses these keys as an administrator, and can take those that are not hybrid"
             }
             Self::NeedsOneHolder => "The attacker also needs one node that holds these keys, or once did",
+            Self::NeedsSeveralHolders => "The attacker also needs several nodes that hold these keys, or once did",
             Self::None => "The attacker cannot sign with these keys",
         }
     }
@@ -46,7 +51,10 @@ impl Harm {
         match self {
             Self::ComputesKey => Some("replace those that the plan of `symbolon report algorithms` has a step for"),
             Self::ControlsKey => Some("run `symbolon cluster strict status`, and take its steps"),
-            Self::NeedsOneHolder => Some("rotate them whenever a holder is lost"),
+            Self::NeedsOneHolder => {
+                Some("rotate them whenever a holder is lost; with four nodes or more, add --quantum-threshold")
+            }
+            Self::NeedsSeveralHolders => Some("run `symbolon key rotate --all --exposed` whenever a holder is lost"),
             Self::None => None,
         }
     }

@@ -20,6 +20,7 @@ use symbolon_protocol::backup::handover::{Handover, Invitation, Terms};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{ClusterId, Digest, Threshold};
 use symbolon_protocol::internal::backup::StateFile;
+use symbolon_protocol::internal::seats::TooFewSeats;
 use symbolon_protocol::internal::strict::{Strictness, Vouched};
 use symbolon_protocol::state::restore::Stage;
 
@@ -110,6 +111,11 @@ pub(crate) struct Deal {
     /// With a folder: old nodes whose dealings are left out; all custodians must name the same ones
     #[arg(long, value_name = "NODE,...", value_delimiter = ',', value_parser = parse::name)]
     without: Vec<Name>,
+    /// Give every node all PRF keys of a key with seats, if the new cluster has too few nodes for it to encrypt
+    ///
+    /// Its quantum threshold is then 1. Every dealer must add this flag.
+    #[arg(long)]
+    merge_seats: bool,
     #[command(flatten)]
     pin: BackupPin,
 }
@@ -224,18 +230,20 @@ fn deal(context: &Context, args: &Deal) -> Done {
     let out = context.outputs().reading([&args.backup, key_path, &args.invitation]).claim(&args.out)?;
     let key = custodian_key(key_path)?;
     let invitation = load::<Vouched<Invitation>>(&args.invitation)?;
+    let seats = TooFewSeats::from_flag(args.merge_seats);
     if is_folder(&args.backup, args.as_of.is_some() || !args.without.is_empty())? {
         let mut files = Vec::new();
         let opened = Opened::new(context, &args.backup, args.as_of, |file| files.push(file.clone()))?;
         args.pin.check(&args.backup, opened.assurance())?;
-        return opened.deal((&invitation, &args.fingerprint), (key, &args.without), files, &out);
+        return opened.deal((&invitation, &args.fingerprint), (key, &args.without), seats, files, &out);
     }
     let file = load::<BackupFile>(&args.backup)?;
     let archive = file.contents();
     let meter = Meter::new(context);
     let accepted = invitation.accept(&args.fingerprint, &archive.lineage.genesis.cluster_id());
-    let accepted =
-        accepted.map_err(|refusal| Error::from(refusal).with_hint("ask the new cluster's administrators"))?;
+    let accepted = accepted
+        .map_err(|refusal| Error::from(refusal).with_hint("ask the new cluster's administrators"))?
+        .with_seats(seats);
     let verified = verified(&meter, &args.backup, &file)?;
     args.pin.check(&args.backup, verified.assurance())?;
     accepted.check_source(verified.assurance())?;

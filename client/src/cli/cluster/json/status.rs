@@ -3,6 +3,7 @@
 use serde::Serialize;
 use symbolon_client::{Client, Health, now_ms};
 use symbolon_protocol::fresh::LeaseView;
+use symbolon_protocol::internal::seats::WriteMargin;
 use symbolon_protocol::readiness::ProblemView;
 use symbolon_protocol::state::view::{self, NodeView};
 use symbolon_protocol::wire::encode;
@@ -148,6 +149,12 @@ pub(crate) struct KeyStatus {
     pub(crate) usable: usize,
     /// How many more of them may be lost before the key does not sign; negative when it does not.
     pub(crate) margin: i64,
+    /// How many holders the current version needs to encrypt. Absent unless that is more than it needs to decrypt.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) needed_to_write: Option<u8>,
+    /// The margin for that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) write_margin: Option<i64>,
     /// Who they are.
     pub(crate) holder_names: Vec<String>,
     /// Who of them can be reached.
@@ -181,7 +188,11 @@ impl Status {
             applied_index: status.applied_index,
             time: rfc3339(status.time_ms),
             nodes: status.nodes.iter().map(NodeStatus::from).collect(),
-            keys: status.keys.iter().map(|key| KeyStatus::new(client, key, now)).collect(),
+            keys: status
+                .keys
+                .iter()
+                .map(|key| KeyStatus::new(client, key, health.write_margins.get(&key.name).copied(), now))
+                .collect(),
             key_count: status.key_count,
             all_counted: status.all_counted,
             lease: Lease::new(client, lease),
@@ -210,7 +221,7 @@ impl From<&NodeView> for NodeStatus {
 }
 
 impl KeyStatus {
-    fn new(client: &Client, key: &view::KeyStatus, now_ms: u64) -> Self {
+    fn new(client: &Client, key: &view::KeyStatus, write: Option<WriteMargin>, now_ms: u64) -> Self {
         let made_ms = key.epoch.map(|(_, made_ms)| made_ms);
         let count = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
         Self {
@@ -221,6 +232,8 @@ impl KeyStatus {
             holders: key.holders.len(),
             usable: key.usable.len(),
             margin: count(key.usable.len()) - count(key.threshold.get()),
+            needed_to_write: write.map(|write| write.needed),
+            write_margin: write.map(WriteMargin::margin),
             holder_names: node_names(client, &key.holders),
             usable_names: node_names(client, &key.usable),
             epoch: key.epoch.map(|(epoch, _)| epoch.get()),

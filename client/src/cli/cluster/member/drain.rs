@@ -11,6 +11,7 @@ use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::genesis::Member;
 use symbolon_protocol::id::{KeyVersion, NodeId, Threshold};
 use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::internal::seats::SeatHistory;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::purpose::KeyPurpose;
 use symbolon_protocol::request::{Action, RosterPlan, VersionSelector};
@@ -175,6 +176,7 @@ impl Drain<'_> {
                 let hint = format!("run `symbolon key wait {name}` or `symbolon key cancel {name}`, and repeat this");
                 return Err(Error::new(ErrorCode::StillNeeded, message).with_hint(hint).into());
             }
+            let seats = self.client.seats(&key).await?;
             for version in &key.view.versions {
                 // A signing version that was revoked before its deletion is not moved.
                 let is_kept = moves_deleted
@@ -183,7 +185,7 @@ impl Drain<'_> {
                 if is_held(purpose, version, holder) || (is_kept && version.roster.contains(&holder)) {
                     let holders = Holders { roster: version.roster.clone(), threshold: version.threshold };
                     if stays {
-                        self.plan(holder, name, version.number, &holders, &reachable)?;
+                        self.plan(holder, (name, version.number), &holders, seats.get(&version.number), &reachable)?;
                     }
                     held.push((name.clone(), version.number));
                 } else if self.replaces_awaited(holder, purpose, version) {
@@ -225,6 +227,7 @@ impl Drain<'_> {
             // Who has the shares is what the holders certified, not what one node says.
             let held = self.client.plan_reshare(key, Some(version), &PlanOptions::default()).await?;
             let shown = self.client.show_version(key, version).await?;
+            let seats = self.client.seats(&shown).await?;
             let (purpose, Some(shown)) = (shown.purpose(), shown.view.version(version)) else { return Ok(()) };
             if !held.roster.contains(&holder) && !self.replaces_awaited(holder, purpose, shown) {
                 return Ok(());
@@ -236,7 +239,7 @@ impl Drain<'_> {
             if !held.roster.contains(&holder) {
                 held.roster.push(holder);
             }
-            let plan = self.plan(holder, key, version, &held, &reachable)?;
+            let plan = self.plan(holder, (key, version), &held, seats.get(&version), &reachable)?;
             let holders = node_names(self.client, &plan.roster).join(", ");
             let begun = match self.reshare(holder, key, shown, plan).await {
                 Ok(begun) => begun,
@@ -277,13 +280,13 @@ impl Drain<'_> {
     fn plan(
         &self,
         holder: NodeId,
-        key: &Name,
-        version: KeyVersion,
+        (key, version): (&Name, KeyVersion),
         held: &Holders,
+        seats: Option<&SeatHistory>,
         reachable: &BTreeSet<NodeId>,
     ) -> Done<RosterPlan> {
         let members = &self.client.trust().membership().members;
-        if let Some(plan) = without(key, held, (holder, self.to), members, reachable) {
+        if let Some(plan) = without(key, held, seats, (holder, self.to), members, reachable) {
             return Ok(plan);
         }
         let node = self.client.node_name(holder);
@@ -291,6 +294,16 @@ impl Drain<'_> {
         let stays = |node: &NodeId| *node != holder && members.contains_key(node);
         let left = held.roster.iter().filter(|node| stays(node)).count();
         let threshold = held.threshold;
+        if let Some(seats) = seats {
+            let message = format!(
+                "no other node can take the seat of {node} in {what}, since none may ever have two: {left} holders \
+                 would be left, and it needs {}",
+                fewest_holders(threshold, Some(seats))
+            );
+            let hint = "add a new node first with `symbolon member add`, or rotate the key to other holders, move its data, \
+                        and destroy this version";
+            return Err(Error::new(ErrorCode::WrongState, message).with_hint(hint).into());
+        }
         let message = format!(
             "no other node can take the share of {node} in {what}: {left} holders would be left, and the threshold is {threshold}"
         );
@@ -363,11 +376,17 @@ fn is_stuck(version: &VersionView, node: NodeId, now_ms: u64) -> bool {
     waits && counts
 }
 
+/// The size to which a roster may shrink: it can still lose one holder, and with seats it can write.
+fn fewest_holders(threshold: Threshold, seats: Option<&SeatHistory>) -> usize {
+    threshold.get() + seats.map_or(1, |seats| usize::from(seats.quantum_threshold).saturating_sub(1))
+}
+
 /// Replaces `from` and all former members among the holders: first with `to`, then with the next free nodes. If none is
-/// free, the roster shrinks, as long as it can still lose one holder.
+/// free, the roster shrinks. A node whose seat another has taken is not free.
 fn without(
     key: &Name,
     held: &Holders,
+    seats: Option<&SeatHistory>,
     (from, to): (NodeId, Option<NodeId>),
     members: &BTreeMap<NodeId, Member>,
     reachable: &BTreeSet<NodeId>,
@@ -377,11 +396,22 @@ fn without(
     let to = to.filter(is_free);
     let others = members.iter().filter(|(node, _)| is_free(node) && Some(**node) != to && reachable.contains(node));
     let mut free = to.into_iter().chain(roster::ordered(key, others, reachable));
-    let place = |node: &NodeId| if *node != from && is_member(node) { Some(*node) } else { free.next() };
-    let roster: Vec<NodeId> = held.roster.iter().filter_map(place).collect();
+    let stays = |node: &NodeId| *node != from && is_member(node);
+    let mut seated = Vec::from_iter(held.roster.iter().copied().filter(stays));
+    let mut successor = || {
+        let node = free.find(|node| seats.is_none_or(|seats| seats.admits(*node, &seated)))?;
+        seated.push(node);
+        Some(node)
+    };
+    let roster: Vec<NodeId> =
+        held.roster.iter().filter_map(|node| if stays(node) { Some(*node) } else { successor() }).collect();
     let threshold = Threshold::new(held.threshold.get(), roster.len())?;
     let are_fewer = roster.len() < held.roster.iter().filter(|node| is_member(node)).count();
-    (!are_fewer || roster.len() > threshold.get()).then_some(RosterPlan { roster, spares: Vec::new(), threshold })
+    (!are_fewer || roster.len() >= fewest_holders(threshold, seats)).then_some(RosterPlan {
+        roster,
+        spares: Vec::new(),
+        threshold,
+    })
 }
 
 #[cfg(test)]
@@ -394,7 +424,7 @@ mod tests {
     fn after(threshold: usize, roster: &[u16], reachable: &[u16], to: Option<u16>) -> Option<Vec<u16>> {
         let held = Holders { roster: nodes(roster), threshold: Threshold::new(threshold, roster.len()).unwrap() };
         let key = Name::new("release").unwrap();
-        let plan = without(&key, &held, (node(1), to.map(node)), &members(), &nodes(reachable))?;
+        let plan = without(&key, &held, None, (node(1), to.map(node)), &members(), &nodes(reachable))?;
         assert_eq!(plan.threshold, held.threshold);
         Some(plan.roster.into_iter().map(NodeId::get).collect())
     }
@@ -416,6 +446,31 @@ mod tests {
         assert_eq!(after(2, &[1, 2, 3, 4], &[1, 2, 3, 4], None), Some(vec![2, 3, 4]));
         assert_eq!(after(2, &[1, 2, 3], &[1, 2, 3], None), None);
         assert_eq!(after(3, &[1, 2, 3], &[1, 2, 3], None), None);
+    }
+
+    #[test]
+    fn a_node_that_had_another_seat_is_passed_over() {
+        let after = |seats: &[(u16, u8)], quantum_threshold, reachable: &[u16]| {
+            let seats = seats.iter().map(|(number, seat)| (node(*number), *seat)).collect();
+            let history = SeatHistory { quantum_threshold, seats, lost: BTreeSet::new(), is_restored: false };
+            let held = Holders { roster: nodes(&[1, 2, 3]), threshold: Threshold::new(2, 3).unwrap() };
+            let plan = without(
+                &Name::new("data").unwrap(),
+                &held,
+                Some(&history),
+                (node(1), None),
+                &members(),
+                &nodes(reachable),
+            );
+            plan.map(|plan| plan.roster)
+        };
+        assert_eq!(
+            after(&[(1, 0), (2, 1), (3, 2), (4, 0)], 2, &[2, 3, 4]),
+            Some(nodes(&[4, 2, 3])),
+            "it gets its own back"
+        );
+        assert_eq!(after(&[(1, 0), (2, 1), (3, 2), (4, 1)], 2, &[2, 3, 4]), None);
+        assert_eq!(after(&[(1, 0), (2, 1), (3, 2), (4, 1)], 2, &[2, 3, 4, 9]), Some(nodes(&[9, 2, 3])));
     }
 
     #[test]

@@ -8,6 +8,7 @@ use symbolon_client::settings::Setting;
 use symbolon_client::{
     ClassRules, CreateOptions, EarlierSigning, KeyClass, KeyPolicy, KeyPurpose, KeySuite, Name, PlanOptions, RsaSize,
 };
+use symbolon_client::{HoldersNeeded, QuantumThreshold};
 use symbolon_protocol::backup::custodian::Custody;
 use symbolon_protocol::date::DAY_MS;
 use symbolon_protocol::id::Threshold;
@@ -21,6 +22,7 @@ use super::key_changes::{self, DeletionEdit, RuleChange, deletion_facts, earlier
 use super::strictness::Direction;
 use super::{Change, NewKey, Restrictions, Step, Work};
 use crate::cli::common::parse;
+use crate::cli::common::seats;
 use crate::cli::config::cluster::{Cluster, policy_section};
 use crate::cli::config::file::{self, Defaults, File, facts};
 use crate::cli::config::payload::Payload;
@@ -169,7 +171,8 @@ impl Planner<'_> {
         let policy = self.policy(stated, place, kind, None)?;
         let holders = self.holders(stated, place, &policy)?;
         let is_default = purpose.can_be_post_quantum() && self.settings.contains(&Setting::PostQuantum);
-        let is_post_quantum = stated.post_quantum.unwrap_or(is_default);
+        let quantum_threshold = quantum_threshold(stated, place, purpose)?;
+        let is_post_quantum = stated.post_quantum.unwrap_or(is_default || quantum_threshold.is_some());
         if is_post_quantum && !purpose.can_be_post_quantum() {
             return place.at("post_quantum").refuse("this is for the purposes `encrypt` and `derive`");
         }
@@ -184,6 +187,7 @@ impl Planner<'_> {
         options.deletion = deletion(stated, place, by_default)?;
         options.no_backup = !backup;
         options.post_quantum = is_post_quantum;
+        options.quantum_threshold = quantum_threshold;
         options.rsa_size = rsa_size(stated, place, kind)?;
         let custody = backup.then(|| self.custodians(place)).transpose()?;
         let earlier = earlier(stated, place, purpose, None)?;
@@ -195,17 +199,41 @@ impl Planner<'_> {
             threshold: stated.threshold,
             holders: stated.holders,
             post_quantum: is_post_quantum.then_some(true),
+            quantum_threshold: stated.quantum_threshold.clone(),
             backup: Some(backup),
             tags: stated.tags.clone(),
             ..policy_section(&policy, purpose)
         };
         let earlier_facts = earlier.map(|rule| earlier_facts(Some(rule))).unwrap_or_default();
-        let all = [facts(&section), deletion_facts(options.deletion), earlier_facts].concat();
+        let outcome =
+            if is_post_quantum { self.outcome(purpose, &holders, quantum_threshold, place)? } else { Vec::new() };
+        let all = [facts(&section), deletion_facts(options.deletion), earlier_facts, outcome].concat();
         let change = Change::new(Difference::of_facts("key", &name, None, Some(all)), Restrictions::Kept);
         let tags = stated.tags.clone().unwrap_or_default();
         let key = NewKey { name, kind, holders, tags, policy, options, custody, earlier };
         self.last.push(Step::new(Work::CreateKey(Box::new(key)), change));
         Ok(())
+    }
+
+    /// Comments that say what it will take to attack a new post-quantum key, and to use it.
+    fn outcome(
+        &self,
+        purpose: KeyPurpose,
+        holders: &PlanOptions,
+        asked: Option<QuantumThreshold>,
+        place: &Place,
+    ) -> Checked<Vec<String>> {
+        let strictness = self.cluster.strictness;
+        let count = holders.holders.unwrap_or(self.cluster.membership.members.len().min(DEFAULT_ROSTER_NODES));
+        let threshold = holders.threshold.or(holders.quorum.map(|quorum| quorum.of(count)));
+        let threshold = threshold.map_or(Threshold::default_for(count), |threshold| Threshold::new(threshold, count));
+        let Some(threshold) = threshold else { return Ok(Vec::new()) };
+        let usual = if strictness.is_strict() { QuantumThreshold::Auto } else { QuantumThreshold::Holders(1) };
+        let resolved = asked.unwrap_or(usual).resolve(threshold, count).map_err(|refusal| {
+            place.at("quantum_threshold").problem(refusal.message.replace("--quantum-threshold", "one"))
+        })?;
+        let needed = HoldersNeeded::new(purpose, threshold, resolved.into());
+        Ok(seats::outcome(needed, strictness).map(|line| format!("# {line}")).into())
     }
 
     fn holders(&self, stated: &file::Key, place: &Place, policy: &KeyPolicy) -> Checked<PlanOptions> {
@@ -226,6 +254,18 @@ impl Planner<'_> {
 
     fn change(&mut self, key: &KeyConfiguration, stated: &file::Key, place: &Place) -> Checked<()> {
         check_fixed(key, stated, place)?;
+        let actual = self.cluster.holders_needed.get(&key.name).map(|needed| needed.to_attack_without_curve);
+        if let Some((asked, actual)) = quantum_threshold(stated, place, key.id.purpose())?.zip(actual) {
+            let is_met = match asked {
+                QuantumThreshold::Holders(count) => actual == usize::from(count),
+                _ => actual > 0,
+            };
+            if !is_met {
+                return place
+                    .at("quantum_threshold")
+                    .refuse(format!("the key has {actual}; `symbolon key rotate --quantum-threshold` changes that"));
+            }
+        }
         match (stated.bits, self.cluster.rsa_bits.get(&key.name)) {
             (Some(_), _) if key.id.suite() != KeySuite::Rsa => return place.at("bits").refuse(NO_SIZE),
             (Some(stated), Some(&bits)) if stated != bits => {
@@ -290,6 +330,19 @@ fn kind(name: &Name, stated: &file::Key, place: &Place) -> Checked<KeyKind> {
         Some(_) if purpose.protects_data() => place.at("suite").refuse("only a signing key has a suite"),
         _ if purpose.protects_data() => Ok(purpose.into()),
         suite => Ok(suite.unwrap_or(KeySuite::Ed25519).into()),
+    }
+}
+
+fn quantum_threshold(stated: &file::Key, place: &Place, purpose: KeyPurpose) -> Checked<Option<QuantumThreshold>> {
+    let text = stated.quantum_threshold.as_ref().map(ToString::to_string);
+    match place.parse("quantum_threshold", text.as_ref(), seats::quantum_threshold)? {
+        Some(_) if !purpose.can_be_post_quantum() => {
+            place.at("quantum_threshold").refuse("this is for the purposes `encrypt` and `derive`")
+        }
+        Some(_) if stated.post_quantum == Some(false) => {
+            place.at("quantum_threshold").refuse("this is for post-quantum keys")
+        }
+        asked => Ok(asked),
     }
 }
 

@@ -162,6 +162,8 @@ impl Machine {
         let query = Query { client: &client, body: &self.body(ConfigCommand::Show), now_ms: TIME_MS };
         Cluster {
             rsa_bits: std::collections::BTreeMap::new(),
+            holders_needed: BTreeMap::new(),
+            strictness: symbolon_protocol::internal::strict::Strictness::Off,
             id: self.genesis.cluster_id(),
             name: self.genesis.name.clone(),
             state_version: STATE_VERSION,

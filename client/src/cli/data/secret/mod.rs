@@ -7,10 +7,10 @@ mod dotenv;
 mod field;
 mod get;
 mod import;
-mod json;
+pub(crate) mod json;
 mod list;
 mod put;
-mod rewrap;
+pub(crate) mod rewrap;
 mod run;
 
 use clap::Subcommand;

@@ -1,7 +1,7 @@
 //! `symbolon secret rewrap`. Each version moves in one request, so an interrupted run leaves nothing half done.
 
 use std::cell::{OnceCell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::stream::{self, StreamExt as _};
 use indicatif::ProgressBar;
@@ -19,6 +19,9 @@ use crate::cli::backup::coverage;
 use crate::cli::common::context::{Context, DEADLINE, is_outage};
 use crate::cli::common::out::{Done, Stop, fail};
 use crate::cli::common::{parse, post_quantum};
+
+/// Secrets that are moved at once, unless the user says otherwise.
+const PARALLEL: u8 = 8;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -38,7 +41,7 @@ pub(crate) struct Args {
     #[arg(long)]
     without_backup: bool,
     /// Number of secrets to re-encrypt concurrently, at most 64
-    #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u8).range(1..=64))]
+    #[arg(long, value_name = "N", default_value_t = PARALLEL, value_parser = clap::value_parser!(u8).range(1..=64))]
     parallel: u8,
 }
 
@@ -91,6 +94,48 @@ struct Rewrapper<'a> {
 pub(super) async fn run(context: &Context, args: Args) -> Done {
     let client = context.client(DEADLINE).await?;
     let secrets = select(&client, &args).await?;
+    let Moved { document, failure } = move_all(context, &client, &args, &secrets).await?;
+    if context.out.is_json() {
+        context.out.json(&document)?;
+    } else {
+        print(context, document)?;
+    }
+    let Some(code) = failure else { return Ok(()) };
+    if !args.dry_run {
+        context.out.note("run the command again for the rest; what is done is kept");
+    }
+    Err(Stop::Told(code.row().exit))
+}
+
+/// What became of the versions of some secrets.
+pub(crate) struct Moved {
+    /// Every version that was not up to date.
+    pub(crate) document: Rewraps,
+    /// The code of the first failure, or else `approval_needed` if a version waits.
+    pub(crate) failure: Option<ErrorCode>,
+}
+
+/// Moves every secret that has a version under one of these keys, and that this client may see.
+pub(crate) async fn of_keys(context: &Context, client: &Client, keys: &BTreeSet<KeyId>, dry_run: bool) -> Done<Moved> {
+    let args = Args {
+        selectors: Vec::new(),
+        all: !keys.is_empty(),
+        to: None,
+        dry_run,
+        without_backup: false,
+        parallel: PARALLEL,
+    };
+    let mut secrets = select(client, &args).await?;
+    secrets.retain(|_, secret| secret.record.versions.values().any(|version| keys.contains(&version.key)));
+    move_all(context, client, &args, &secrets).await
+}
+
+async fn move_all(
+    context: &Context,
+    client: &Client,
+    args: &Args,
+    secrets: &BTreeMap<SecretPath, SecretView>,
+) -> Done<Moved> {
     let mut waiting = Vec::new();
     let mut rotations = Vec::new();
     for proposal in client.all_proposals().await?.into_iter().filter(|one| one.view.state == ProposalState::Waiting) {
@@ -98,14 +143,16 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
             Command::Secret(SecretCommand::Rewrap { secret, .. }) => {
                 waiting.push((secret, proposal.body.key, proposal.digest))
             }
-            Command::Key(KeyCommand::RotatePostQuantum(_)) => rotations.extend(proposal.body.key),
+            Command::Key(KeyCommand::RotatePostQuantum(_) | KeyCommand::RotateWithSeats { .. }) => {
+                rotations.extend(proposal.body.key)
+            }
             _ => {}
         }
     }
     let rewrapper = Rewrapper {
-        client: &client,
-        args: &args,
-        reach: BackupReach::new(&client),
+        client,
+        args,
+        reach: BackupReach::new(client),
         targets: RefCell::default(),
         waiting,
         outage: OnceCell::new(),
@@ -124,8 +171,8 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
         }
     }
     let targets = rewrapper.targets.take().into_values().map(|target| (target.name, target.version));
-    coverage::warn_of_newer(context, &client, targets.collect()).await;
-    report(context, steps, args.dry_run)
+    coverage::warn_of_newer(context, client, targets.collect()).await;
+    Ok(summarise(steps))
 }
 
 /// The secrets that the arguments name, each once.
@@ -241,8 +288,7 @@ impl Rewrapper<'_> {
     }
 }
 
-/// Prints every version that was not up to date. The exit code is that of the first failure, or else 5 if one waits.
-fn report(context: &Context, steps: Vec<(Rewrap, Step)>, is_dry_run: bool) -> Done {
+fn summarise(steps: Vec<(Rewrap, Step)>) -> Moved {
     let mut all = Rewraps::default();
     let mut failure = None;
     for (row, step) in steps {
@@ -261,23 +307,18 @@ fn report(context: &Context, steps: Vec<(Rewrap, Step)>, is_dry_run: bool) -> Do
         }
         all.versions.push(row);
     }
+    Moved { failure: failure.or((all.waiting > 0).then_some(ErrorCode::ApprovalNeeded)), document: all }
+}
+
+pub(crate) fn print(context: &Context, all: Rewraps) -> Done {
     let Rewraps { done, pending, waiting, failed, up_to_date, .. } = all;
-    if context.out.is_json() {
-        context.out.json(&all)?;
-    } else {
-        let rows = all.versions.into_iter().map(|Rewrap { path, version, from, to, state, reason }| {
-            vec![path, version.to_string(), from, to.unwrap_or_default(), state.to_owned(), reason.unwrap_or_default()]
-        });
-        if rows.len() > 0 {
-            context.out.table(&["PATH", "VERSION", "FROM", "TO", "REWRAP", "REASON"], rows.collect())?;
-        }
-        context.out.line(&format!(
+    let rows = all.versions.into_iter().map(|Rewrap { path, version, from, to, state, reason }| {
+        vec![path, version.to_string(), from, to.unwrap_or_default(), state.to_owned(), reason.unwrap_or_default()]
+    });
+    if rows.len() > 0 {
+        context.out.table(&["PATH", "VERSION", "FROM", "TO", "REWRAP", "REASON"], rows.collect())?;
+    }
+    context.out.line(&format!(
             "versions: {done} done, {up_to_date} up to date, {pending} pending, {waiting} waiting for approvals, {failed} failed"
-        ))?;
-    }
-    let Some(code) = failure.or((waiting > 0).then_some(ErrorCode::ApprovalNeeded)) else { return Ok(()) };
-    if !is_dry_run {
-        context.out.note("run the command again for the rest; what is done is kept");
-    }
-    Err(Stop::Told(code.row().exit))
+        ))
 }

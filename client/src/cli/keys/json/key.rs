@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 use symbolon_client::{Client, KeyOrigin, VerifiedKey};
 use symbolon_protocol::id::{KeyVersion, NodeId};
+use symbolon_protocol::internal::seats::SeatHistory;
 use symbolon_protocol::state::controls::ControlsView;
 use symbolon_protocol::state::records::{ShareSet, Trigger};
 use symbolon_protocol::state::view::{OperationPhase, VersionView};
@@ -15,6 +16,8 @@ use super::shares::{Ended, Operation, Shares};
 use crate::cli::common::json::Enforcement;
 use crate::cli::common::names::node_names;
 use crate::cli::common::parse::rfc3339;
+use crate::cli::common::seats::{Needed, Seats};
+use crate::cli::data::secret::json::Rewraps;
 use crate::cli::keys::generation::{Generating, expected_ms};
 
 /// `key show`, and each item of `key list`.
@@ -76,6 +79,12 @@ struct Version {
     generation: Option<Generation>,
     /// Whether it was made as a post-quantum version for encryption or derivation.
     post_quantum: bool,
+    /// Absent unless it is a certified version for encryption or derivation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    holders_needed: Option<Needed>,
+    /// Absent unless its quantum threshold is above 1, and in lists.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    seats: Option<Seats>,
     /// The former members that may know its symmetric key, so that it counts as classical. Absent if there are none, and in lists.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     prf_key_exposed_to: Vec<String>,
@@ -169,6 +178,14 @@ impl Key {
         self
     }
 
+    pub(crate) fn with_seats(mut self, client: &Client, seats: &BTreeMap<KeyVersion, SeatHistory>) -> Self {
+        for version in &mut self.versions {
+            let history = KeyVersion::new(version.version).and_then(|number| seats.get(&number));
+            version.seats = history.map(|history| Seats::new(client, history));
+        }
+        self
+    }
+
     pub(crate) fn with_exposed(mut self, exposed: &BTreeMap<KeyVersion, Vec<String>>) -> Self {
         for version in &mut self.versions {
             let nodes = KeyVersion::new(version.version).and_then(|number| exposed.get(&number));
@@ -237,6 +254,8 @@ impl Version {
             generation_threshold: key.rsa_generation_threshold(version.number),
             generation: None,
             post_quantum: key.is_post_quantum(version.number),
+            holders_needed: key.holders_needed(version.number).map(Into::into),
+            seats: None,
             prf_key_exposed_to: Vec::new(),
             public_key: point.clone().filter(|_| signs),
             point: point.filter(|_| !signs),
@@ -288,6 +307,9 @@ pub(crate) struct Made {
     pub(crate) generation_threshold: Option<usize>,
     /// Whether it was made as a post-quantum version for encryption or derivation.
     pub(crate) post_quantum: bool,
+    /// Absent unless it is for encryption or derivation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) holders_needed: Option<Needed>,
     /// Null for a key that protects data.
     pub(crate) public_key: Option<String>,
     pub(crate) threshold: usize,
@@ -335,6 +357,9 @@ pub(crate) struct Rotations {
     pub(crate) skipped: usize,
     /// By name.
     pub(crate) keys: Vec<Planned>,
+    /// With `--exposed`, the secrets of these keys; absent otherwise.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) secrets: Option<Rewraps>,
 }
 
 /// A key of a plan.

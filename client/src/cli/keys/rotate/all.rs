@@ -3,6 +3,7 @@
 //! The plan is kept nowhere: it is the time at which it began. A key whose current version is older is still to be rotated.
 
 use futures::stream::{self, StreamExt as _};
+use symbolon_client::QuantumThreshold;
 use symbolon_client::{
     Client, Error, KeyClass, KeyOrigin, KeyPurpose, KeySuite, Name, PlanOptions, RotateOptions, VerifiedKey, now_ms,
 };
@@ -17,8 +18,11 @@ use symbolon_protocol::state::view::KeyView;
 use super::advice;
 use crate::cli::common::context::{Context, KEY_DEADLINE};
 use crate::cli::common::out::{Done, Stop, usage};
+use crate::cli::common::seats;
 use crate::cli::common::{holders, keys, parse, post_quantum};
+use crate::cli::data::secret::rewrap::{self, Moved};
 use crate::cli::keys::{earlier, json};
+use std::collections::BTreeSet;
 
 /// Keys that are rotated at once, unless the user says otherwise.
 const PARALLEL: u8 = 4;
@@ -41,8 +45,12 @@ pub(crate) struct Many {
     #[arg(long, value_parser = parse::purpose, requires = "all")]
     purpose: Option<KeyPurpose>,
     /// With --all: only versions created before this time, to resume an interrupted run [default: now]
-    #[arg(long, value_name = "DATE", value_parser = parse::date, requires = "all", conflicts_with = "post_quantum")]
+    #[arg(long, value_name = "DATE", value_parser = parse::date, requires = "all")]
+    #[arg(conflicts_with_all = ["post_quantum", "quantum_threshold", "exposed"])]
     before: Option<u64>,
+    /// With --all: only post-quantum keys that a lost node held; also moves their secrets to the new versions
+    #[arg(long, requires = "all", conflicts_with_all = ["post_quantum", "quantum_threshold"])]
+    exposed: bool,
     /// With --all: number of concurrent rotations, at most 32 [default: 4]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=32), requires = "all")]
     parallel: Option<u8>,
@@ -54,8 +62,20 @@ pub(crate) struct Many {
 /// What all rotations of a plan have in common.
 #[derive(Clone, Copy)]
 struct Settings {
+    goal: Goal,
     before_ms: u64,
     options: RotateOptions,
+}
+
+/// Which keys a plan rotates.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Goal {
+    /// Those whose current version is older than the plan.
+    Newer,
+    /// Those that lack a post-quantum version, or the quantum threshold that is asked for.
+    PostQuantum,
+    /// Those whose current version a lost node held.
+    Unexposed,
 }
 
 /// Where a key is in the plan.
@@ -105,9 +125,15 @@ fn step(key: &KeyView, before_ms: u64) -> Option<Step> {
 }
 
 impl Settings {
-    /// As [`step`]. A move to post-quantum versions goes by whether a key has one that no lost node held, whatever its age.
+    /// As [`step`]. Only [`Goal::Newer`] goes by the age of versions.
     async fn step(self, client: &Client, key: &VerifiedKey) -> Result<Option<Step>, Error> {
-        if !self.options.post_quantum {
+        let unless = |is_done: bool| step(&key.view, if is_done { 0 } else { u64::MAX });
+        if self.goal == Goal::Unexposed {
+            let weakened = post_quantum::weakened_versions(client, key).await?;
+            let is_done = key.view.current.is_some_and(|current| !weakened.contains(&current));
+            return Ok(unless(is_done).filter(|_| !weakened.is_empty()));
+        }
+        if self.goal == Goal::Newer {
             let step = step(&key.view, self.before_ms);
             let is_due_rsa = key.suite() == KeySuite::Rsa && step == Some(Step::Pending);
             // Certificates elsewhere name an imported key, and its earlier users cannot read a generated version.
@@ -115,8 +141,34 @@ impl Settings {
             return Ok(if needs_import { Some(Step::NeedsImport) } else { step });
         }
         let resistant = post_quantum::resistant_versions(client, key).await?;
-        let is_done = key.view.current.is_some_and(|current| resistant.contains(&current));
-        Ok(step(&key.view, if is_done { 0 } else { u64::MAX }).filter(|_| key.purpose().can_be_post_quantum()))
+        let is_done = key
+            .view
+            .current
+            .is_some_and(|current| resistant.contains(&current) && self.has_quantum_threshold(key, current));
+        Ok(unless(is_done).filter(|_| key.purpose().can_be_post_quantum()))
+    }
+
+    /// Whether a version has the quantum threshold that is asked for, if any is.
+    fn has_quantum_threshold(self, key: &VerifiedKey, version: KeyVersion) -> bool {
+        let Some(asked) = self.options.quantum_threshold else { return true };
+        let Some(core) = key.any_certified(version).map(|certified| &certified.core) else { return false };
+        let actual = core.holders_needed().to_attack_without_curve;
+        asked.resolve(core.threshold, core.roster.len()).is_ok_and(|wanted| match asked {
+            QuantumThreshold::Auto => actual >= wanted.into(),
+            _ => actual == usize::from(wanted),
+        })
+    }
+
+    /// Whether a rotation that awaits approvals reaches the goal. `is_default` tells of the setting `post-quantum`.
+    fn is_reached_by(self, command: &Command, is_default: bool) -> bool {
+        match (self.options.quantum_threshold, command) {
+            (Some(asked), Command::Key(KeyCommand::RotateWithSeats { quantum_threshold, .. })) => {
+                asked == *quantum_threshold
+            }
+            (Some(_), _) => false,
+            (None, Command::Key(KeyCommand::RotatePostQuantum(_) | KeyCommand::RotateWithSeats { .. })) => true,
+            (None, _) => self.goal != Goal::PostQuantum || is_default,
+        }
     }
 }
 
@@ -132,7 +184,14 @@ pub(super) async fn run(context: &Context, many: Many, options: RotateOptions) -
         return usage("--before is in the future", "give the start time printed by the original run");
     }
     found.retain(|key| many.purpose.is_none_or(|purpose| key.purpose() == purpose));
-    let settings = Settings { before_ms, options };
+    let goal = if many.exposed {
+        Goal::Unexposed
+    } else if options.post_quantum {
+        Goal::PostQuantum
+    } else {
+        Goal::Newer
+    };
+    let settings = Settings { goal, before_ms, options };
     let is_left_out = |key: &&VerifiedKey| key.purpose() == KeyPurpose::Agree && step(&key.view, before_ms).is_some();
     for key in found.iter().filter(|_| options.post_quantum).filter(is_left_out) {
         context.out.warn(&format!("key `{}` stays classical: `agree` keys cannot be post-quantum", key.view.name));
@@ -146,8 +205,8 @@ pub(super) async fn run(context: &Context, many: Many, options: RotateOptions) -
         matches!(proposal.body.action.as_action(), Some(Action::RotateKey { .. }))
             && proposal.view.state == ProposalState::Waiting
     });
-    let any_will_do = !options.post_quantum || post_quantum::is_default(&client).await?;
-    let will_do = |command: &Command| any_will_do || matches!(command, Command::Key(KeyCommand::RotatePostQuantum(_)));
+    let is_default = goal == Goal::PostQuantum && post_quantum::is_default(&client).await?;
+    let will_do = |command: &Command| settings.is_reached_by(command, is_default);
     waiting.sort_by_key(|proposal| !will_do(&proposal.body.action));
     for proposal in waiting {
         let Some(key) = found.iter().find(|key| proposal.body.key == Some(key.view.id)) else { continue };
@@ -156,6 +215,9 @@ pub(super) async fn run(context: &Context, many: Many, options: RotateOptions) -
             let digest = proposal.digest;
             *step = match will_do(&proposal.body.action) {
                 true => Step::Waiting(digest),
+                false if options.quantum_threshold.is_some() => Step::Failed(format!(
+                    "a rotation with another quantum threshold awaits approvals: `symbolon approval withdraw {digest}`"
+                )),
                 false => Step::Failed(format!(
                     "a classical rotation awaits approvals: `symbolon approval withdraw {digest}`"
                 )),
@@ -168,13 +230,26 @@ pub(super) async fn run(context: &Context, many: Many, options: RotateOptions) -
                 client.justify_earlier(*proposal).await;
             }
         }
-        if !options.post_quantum {
+        if goal == Goal::Newer {
             context.out.note(&format!("if interrupted, resume with --before {}", parse::exact(before_ms)));
         }
         let parallel = usize::from(many.parallel.unwrap_or(PARALLEL));
         work(context, &client, &mut plan, settings, parallel).await;
     }
-    finish(context, &plan, settings)
+    let mut secrets = None;
+    if goal == Goal::Unexposed {
+        let is_rotated = |key: &&VerifiedKey| {
+            plan.iter().any(|(name, step)| *name == key.view.name && matches!(step, Step::Done(_)))
+        };
+        let rotated = BTreeSet::from_iter(found.iter().filter(is_rotated).map(|key| key.view.id));
+        secrets = Some(rewrap::of_keys(context, &client, &rotated, many.dry_run).await);
+    }
+    // A failure with the secrets must not hide what became of the keys.
+    let (secrets, failure) = match secrets.transpose() {
+        Ok(secrets) => (secrets, Ok(())),
+        Err(stop) => (None, Err(stop)),
+    };
+    finish(context, &plan, settings, secrets).and(failure)
 }
 
 /// Rotates what is pending, so many at once. A failure stops nothing.
@@ -217,6 +292,7 @@ async fn rotate(context: &Context, client: &Client, name: &Name, settings: Setti
     };
     advice::warn_left_behind(context, &key, (&created.key, created.version));
     earlier::warn_of_rotated_authority(context, client, &key).await;
+    seats::advise(&context.out, &created.key, created.version, settings.options.quantum_threshold);
     advice::next_step(&key, &created).iter().for_each(|advice| context.out.note(advice));
     if let Some(version) = created.key.view.version(created.version) {
         holders::warn_of(&context.out, client, name, version);
@@ -230,7 +306,13 @@ async fn rotate(context: &Context, client: &Client, name: &Name, settings: Setti
 }
 
 /// Prints where every key is, and ends with an exit code that says whether one failed.
-fn finish(context: &Context, plan: &[(Name, Step)], Settings { before_ms, options }: Settings) -> Done {
+fn finish(
+    context: &Context,
+    plan: &[(Name, Step)],
+    Settings { goal, before_ms, .. }: Settings,
+    secrets: Option<Moved>,
+) -> Done {
+    let are_secrets_left = secrets.as_ref().is_some_and(|moved| moved.failure.is_some());
     let count = |state: &str| plan.iter().filter(|(_, step)| step.summary().0 == state).count();
     let done = count("done");
     let failed = count("failed");
@@ -243,7 +325,17 @@ fn finish(context: &Context, plan: &[(Name, Step)], Settings { before_ms, option
             json::Planned { key: name.to_string(), state, version, reason }
         });
         let before = parse::exact(before_ms);
-        context.out.json(&json::Rotations { before, done, waiting, failed, pending, skipped, keys: keys.collect() })?;
+        let secrets = secrets.map(|moved| moved.document);
+        context.out.json(&json::Rotations {
+            secrets,
+            before,
+            done,
+            waiting,
+            failed,
+            pending,
+            skipped,
+            keys: keys.collect(),
+        })?;
     } else {
         let rows = plan.iter().map(|(name, step)| {
             let (state, version, reason) = step.summary();
@@ -253,14 +345,18 @@ fn finish(context: &Context, plan: &[(Name, Step)], Settings { before_ms, option
         context.out.table(&["KEY", "ROTATION", "VERSION", "REASON"], rows.collect())?;
         let waiting = if waiting > 0 { format!("{waiting} waiting for approvals, ") } else { String::new() };
         context.out.line(&format!("{done} done, {waiting}{failed} failed, {pending} pending, {skipped} skipped"))?;
+        secrets.into_iter().try_for_each(|moved| rewrap::print(context, moved.document))?;
     }
-    if failed == 0 && !plan.iter().any(|(_, step)| matches!(step, Step::Unknown(_))) {
+    if goal == Goal::Unexposed && done > 0 {
+        context.out.note("move files and other ciphertexts to the new versions, and then delete the earlier ones");
+    }
+    if failed == 0 && !are_secrets_left && !plan.iter().any(|(_, step)| matches!(step, Step::Unknown(_))) {
         return Ok(());
     }
-    let how = if options.post_quantum {
-        "the same command".to_owned()
-    } else {
+    let how = if goal == Goal::Newer {
         format!("--before {}", parse::exact(before_ms))
+    } else {
+        "the same command".to_owned()
     };
     context.out.note(&format!("resume with {how}: completed rotations are kept"));
     Err(Stop::Told(SOME_FAILED))

@@ -20,12 +20,13 @@ use crate::cli::common::holders::{Degraded, warn_if_fragile};
 use crate::cli::common::out::{Done, Stop, usage};
 use crate::cli::common::parse::{self, When};
 use crate::cli::common::post_quantum::check_post_quantum;
+use crate::cli::common::seats::{self, QuantumOptions};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Rotate {
     /// Name of the key
     #[arg(value_parser = parse::name, required_unless_present = "all")]
-    #[arg(conflicts_with_all = ["all", "tags", "class", "purpose", "before", "parallel", "dry_run"])]
+    #[arg(conflicts_with_all = ["all", "tags", "class", "purpose", "before", "parallel", "dry_run", "exposed"])]
     pub(super) key: Option<Name>,
     /// Holders required to use the key [default: unchanged]
     #[arg(long, value_name = "T")]
@@ -40,9 +41,11 @@ pub(crate) struct Rotate {
     #[arg(long)]
     pub(super) post_quantum: bool,
     #[command(flatten)]
+    quantum: QuantumOptions,
+    #[command(flatten)]
     rsa: RsaOptions,
     /// For an imported RSA key: import the new version from this file, as `key import` does [default: generate it]
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["all", "post_quantum", "bits", "no_wait"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["all", "post_quantum", "quantum_threshold", "bits", "no_wait"])]
     import: Option<SecretFile>,
     /// With --import: file whose first line is that key's passphrase [default: ask at the terminal]
     #[arg(long, value_name = "FILE", requires = "import")]
@@ -57,7 +60,8 @@ pub(super) async fn rotate(context: &Context, args: Rotate) -> Done {
     let mut rotation = RotateOptions::default();
     rotation.expires_ms = args.expires.map(|when| when.at_ms(now_ms()));
     rotation.allow_degraded = args.degraded.allow_degraded;
-    rotation.post_quantum = args.post_quantum;
+    rotation.quantum_threshold = args.quantum.quantum_threshold;
+    rotation.post_quantum = args.post_quantum || rotation.quantum_threshold.is_some();
     rotation.rsa_size = args.rsa.bits;
     if args.many.all {
         return all::run(context, args.many, rotation).await;
@@ -67,7 +71,7 @@ pub(super) async fn rotate(context: &Context, args: Rotate) -> Done {
     let imported = args.import.as_ref().map(SecretFile::existing).transpose()?.map(read).transpose()?;
     let client = context.client(KEY_DEADLINE).await?;
     let key = client.peek_key(&name).await?;
-    if args.post_quantum {
+    if rotation.post_quantum {
         check_post_quantum(key.purpose())?;
     }
     args.rsa.check(key.suite())?;
@@ -107,6 +111,7 @@ pub(super) async fn rotate(context: &Context, args: Rotate) -> Done {
     if is_rsa {
         generation::note_preview(context);
     }
+    seats::advise(&context.out, &created.key, created.version, rotation.quantum_threshold);
     next_step(&key, &created).iter().for_each(|advice| context.out.note(advice));
     enforcement::enforced(&context.out, &client, created.enforcement.as_ref())
 }

@@ -31,6 +31,7 @@ fn sound() -> Evidence {
         has_open_epoch: false,
         is_post_quantum: false,
         is_exposed: false,
+        quantum_margin: 0,
     };
     let key = |(called, purpose): (&str, KeyPurpose)| {
         let id = purpose.key_id(&Digest::from_bytes([1; 32]));

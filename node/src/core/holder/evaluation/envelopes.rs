@@ -62,7 +62,7 @@ struct Pending {
 
 impl Pending {
     fn new(Attempt { caller, call, core, preference, excluded, delivery }: Attempt) -> Self {
-        let mut tally = Tally::new(Arc::clone(&core), preference, excluded);
+        let mut tally = Tally::new(Arc::clone(&core), preference, excluded).for_operation(caller.request.operation());
         if delivery == Delivery::FromEveryone {
             tally.ask_everyone();
         }

@@ -45,7 +45,7 @@ pub struct Partials {
     points: Vec<RistrettoPoint>,
     /// Half of each partial, because doubling is what lets many points be encoded with one inversion.
     halves: Zeroizing<Vec<RistrettoPoint>>,
-    /// The PRF value of each point, if the version is post-quantum.
+    /// For each of this holder's PRF keys, its value at each point.
     prf_values: Zeroizing<Vec<[u8; 32]>>,
 }
 
@@ -53,13 +53,19 @@ impl Partials {
     fn compute(request: Digest, key: &Arc<LoadedKey>, points: &[RistrettoPoint]) -> Result<Self, Refusal> {
         let share = key.share()?;
         let half = Zeroizing::new(share.secret().div_by_2());
-        let prf_values = |key: &PrfKey| points.iter().map(|point| *key.evaluate(&point.compress().0)).collect();
+        let mut prf_values = Zeroizing::new(Vec::with_capacity(key.prf_keys.len() * points.len()));
+        if !key.prf_keys.is_empty() {
+            let encoded = Vec::from_iter(points.iter().map(|point| point.compress().0));
+            for prf_key in &key.prf_keys {
+                prf_values.extend(encoded.iter().map(|point| *prf_key.evaluate(point)));
+            }
+        }
         Ok(Self {
             claim: Claim::of(request, share.node(), key.core()),
             key: Arc::clone(key),
             points: points.to_vec(),
             halves: Zeroizing::new(points.iter().map(|point| point * *half).collect()),
-            prf_values: Zeroizing::new(key.prf_key.as_ref().map(prf_values).unwrap_or_default()),
+            prf_values,
         })
     }
 
@@ -127,18 +133,18 @@ fn seal(
     Ok(Some(Reply { sealed: Bytes(sealed), ..reply }))
 }
 
-/// Forges a reply from any PRF key and identity, bypassing the release path, with its partials multiplied by `factor`.
+/// Forges a reply from any PRF keys and identity, bypassing the release path, with its partials multiplied by `factor`.
 /// It lets tests play a Byzantine holder.
 pub fn forge_reply(
     offer: &Offer,
     request: &Request,
     share: HolderShare,
-    prf_key: Option<&[u8; 32]>,
+    prf_keys: &[[u8; 32]],
     factor: u8,
     identity: &Identity,
     rng: &mut (impl RngCore + CryptoRng),
 ) -> Option<Reply> {
-    let key = Arc::new(LoadedKey::of(share, prf_key.map(PrfKey::new)));
+    let key = Arc::new(LoadedKey::of(share, prf_keys.iter().map(PrfKey::new).collect()));
     let digest = request.digest();
     let Ok(Points::Hashed(points)) = request.operation().points(&key.core().public_key, &digest, request.items())
     else {

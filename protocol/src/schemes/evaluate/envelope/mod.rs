@@ -14,6 +14,7 @@ mod holder;
 mod proof;
 mod recipient;
 mod reply_key;
+mod seats;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use std::sync::Arc;
 pub use self::holder::{Partials, Prover, forge_reply};
 pub use self::recipient::{Opened, Proved, Recipient};
 pub use self::reply_key::{Agreement, Offer, REPLY_KEY_MS, ReplyKeys};
+pub use self::seats::Decryption;
 use super::Call;
 pub use super::collector::Tally;
 use crate::base::error::{Detail, ErrorCode, Refusal};
@@ -30,6 +32,7 @@ use crate::base::limits;
 use crate::base::wire::{Bytes, Reader, Wire, WireError, Writer, joined, take_list};
 use crate::command::request::SignedRequest;
 use crate::format::v1::certificate::CertificateCore;
+use crate::model::seats::PIECES;
 
 /// The most items of all requests in an envelope.
 pub const ENVELOPE_ITEMS: usize = limits::MESSAGES_PER_REQUEST;
@@ -185,10 +188,10 @@ pub struct Claim {
     pub public_key: [u8; 32],
     /// The holder's verifying share, against which the proof is checked.
     pub verifying_share: [u8; 32],
-    /// Whether a PRF value comes with each partial.
-    pub is_post_quantum: bool,
+    /// The number of the holder's PRF keys, each of which gives a value with each partial.
+    pub prf_keys: u8,
 }
-crate::wire_struct!(Claim { request, version, epoch, public_key, verifying_share, is_post_quantum });
+crate::wire_struct!(Claim { request, version, epoch, public_key, verifying_share, prf_keys });
 
 impl Claim {
     /// The claim that an honest holder makes for a request.
@@ -196,7 +199,8 @@ impl Claim {
     pub fn of(request: Digest, holder: NodeId, core: &CertificateCore) -> Self {
         let verifying_share = core.verifying_share(holder).copied().unwrap_or_default();
         let &CertificateCore { version, epoch, public_key, .. } = core;
-        Self { request, version, epoch, public_key, verifying_share, is_post_quantum: core.is_post_quantum() }
+        let prf_keys = u8::try_from(core.pieces().held_by(holder).len()).unwrap_or(u8::MAX);
+        Self { request, version, epoch, public_key, verifying_share, prf_keys }
     }
 }
 
@@ -238,8 +242,8 @@ impl Wire for Reply {
 }
 
 impl Reply {
-    /// The longest sealed part: the challenge, a response, a partial and a PRF value for each item, and the tag.
-    const SEALED_BYTES: usize = 32 * (1 + 3 * ENVELOPE_ITEMS) + 16;
+    /// The longest sealed part: the challenge, a response, a partial and PRF values for each item, and the tag.
+    const SEALED_BYTES: usize = 32 * (1 + (2 + PIECES) * ENVELOPE_ITEMS) + 16;
 
     /// Whether the reply is from this holder, is no larger than a valid one can be, and has at most one claim for each
     /// request. With two, a holder could have the coordinator accept one and the client the other.

@@ -12,6 +12,7 @@ use zeroize::Zeroizing;
 
 use super::proof::Statement;
 use super::reply_key::{Agreed, Offer, OfferSecrets};
+use super::seats::Copies;
 use super::{Claim, Reply};
 use crate::base::error::Refusal;
 use crate::base::id::{ClusterId, Digest, NodeId};
@@ -19,11 +20,12 @@ use crate::base::identity::committing::{CommittingKey, OwnSignature};
 use crate::base::identity::voucher::Vouchers;
 use crate::base::identity::{Identity, PublicKey};
 use crate::base::memo::lock;
-use crate::command::operation::{Item, Operation, Points};
+use crate::command::operation::{Item, Operation, Points, nonce};
 use crate::crypto::group::{Group as _, Ristretto255};
 use crate::format::v1::certificate::CertificateCore;
+use crate::model::pieces::Pieces;
 use crate::schemes::evaluate::contribution::ReplyKeyPair;
-use crate::schemes::evaluate::session::{Holders, hashed_output, hybrid_output, outputs};
+use crate::schemes::evaluate::session::{Holders, hashed_output, hybrid_output};
 use crate::schemes::evaluate::{Flaw, Output, Session};
 
 /// The most holders whose reply keys are kept. A coordinator could name any number.
@@ -39,12 +41,13 @@ pub struct Recipient {
 }
 
 /// One holder's partials for one request, which match the verifying share that it claims.
+#[cfg_attr(test, derive(Clone))]
 pub struct Proved {
-    node: NodeId,
+    pub(super) node: NodeId,
     claim: Claim,
     points: Arc<[RistrettoPoint]>,
     partials: Zeroizing<Vec<RistrettoPoint>>,
-    /// The PRF value of each point, if the version is post-quantum. No proof covers them.
+    /// For each of the holder's PRF keys, its value at each point. No proof covers them.
     prf_values: Zeroizing<Vec<[u8; 32]>>,
     /// The offer's digest, and the reply key under which the partials and PRF values arrived.
     channel: (Digest, Arc<Agreed>),
@@ -182,7 +185,7 @@ impl Recipient {
         };
         let points: Vec<_> = reply.claims.iter().map(points_of).collect::<Option<_>>()?;
         let requests = reply.claims.iter().zip(&points).map(|(claim, points)| (&claim.verifying_share, &**points));
-        let prf_count = |claim: &Claim, points: &[RistrettoPoint]| if claim.is_post_quantum { points.len() } else { 0 };
+        let prf_count = |claim: &Claim, points: &[RistrettoPoint]| usize::from(claim.prf_keys) * points.len();
         let prf_bytes: usize = reply.claims.iter().zip(&points).map(|(claim, own)| 32 * prf_count(claim, own)).sum();
         let (proof, prf_values) = plaintext.split_at(plaintext.len().saturating_sub(prf_bytes));
         let Some(partials) = (Statement { context: &binding, requests: requests.collect() }).verify(proof) else {
@@ -239,30 +242,31 @@ impl Proved {
     /// [`Flaw::Mismatched`] unless the partials are for this request, from enough holders of this version.
     /// [`Flaw::Disputed`] if too few of those agree on the PRF values.
     pub fn combine(certified: &CertificateCore, request: &Digest, proved: &[Self]) -> Result<Vec<Output>, Flaw> {
-        if !proved.iter().all(|one| one.is_for(certified, request)) {
-            return Err(Flaw::Mismatched);
+        let pieces = certified.pieces();
+        Self::check_claims(certified, &pieces, request, proved)?;
+        if let Some(copies) = Copies::of(certified, &pieces, proved) {
+            let values = copies.confirmed().ok_or_else(|| copies.flaw())?;
+            return Ok(Product::of(certified, request, proved)?.outputs(&values));
         }
-
         let Some((first, holders)) = Self::quorum(certified, proved) else {
             let is_disputed = proved.iter().zip(proved.iter().skip(1)).any(|(one, next)| !one.agrees_with(next));
             return Err(if is_disputed { Flaw::Disputed } else { Flaw::Mismatched });
         };
         let agreeing = Vec::from_iter(proved.iter().filter(|one| one.agrees_with(first)));
-        let values = first.points.iter().enumerate().map(|(index, point)| {
-            let partials = agreeing.iter().filter_map(|one| one.partials.get(index).copied());
-            let point = Ristretto255::encode(point);
-            let result = holders.interpolation.apply::<Ristretto255>(partials);
-            match first.prf_values.get(index) {
-                Some(prf_value) => hybrid_output(&point, &result, prf_value),
-                None => hashed_output(&point, &result),
-            }
-        });
-        Ok(outputs(request, values))
+        Ok(Product::interpolate(request, &holders, &agreeing).outputs(&Vec::from_iter(first.values())))
+    }
+
+    /// The values of each of the holder's PRF keys, in order.
+    pub(super) fn values(&self) -> impl Iterator<Item = &Values> {
+        self.prf_values.chunks(self.points.len().max(1))
     }
 
     /// The holders whose PRF values [`Proved::combine`] rejects.
     #[must_use]
     pub fn outvoted(certified: &CertificateCore, proved: &[Self]) -> Vec<NodeId> {
+        if let Some(copies) = Copies::of(certified, &certified.pieces(), proved) {
+            return copies.outvoted();
+        }
         let Some((first, _)) = Self::quorum(certified, proved) else { return Vec::new() };
         proved.iter().filter(|one| !one.agrees_with(first)).map(Self::node).collect()
     }
@@ -272,19 +276,80 @@ impl Proved {
     fn quorum<'a>(certified: &CertificateCore, proved: &'a [Self]) -> Option<(&'a Self, Holders)> {
         proved.iter().find_map(|first| {
             let agreeing = proved.iter().filter(|one| one.agrees_with(first));
-            let shares = Vec::from_iter(agreeing.map(|one| (one.node, one.claim.version, one.claim.verifying_share)));
-            Some((first, Holders::check(certified, &shares)?))
+            Some((first, Self::holders(certified, agreeing)?))
         })
     }
 
-    /// Whether the holder's claim is for this request and this key version.
-    fn is_for(&self, certified: &CertificateCore, request: &Digest) -> bool {
+    fn holders<'a>(certified: &CertificateCore, proved: impl Iterator<Item = &'a Self>) -> Option<Holders> {
+        Holders::check(
+            certified,
+            &Vec::from_iter(proved.map(|one| (one.node, one.claim.version, one.claim.verifying_share))),
+        )
+    }
+
+    /// Checks that each claim is for this request and this key version, and has the PRF keys of its holder.
+    pub(super) fn check_claims(
+        certified: &CertificateCore,
+        pieces: &Pieces,
+        request: &Digest,
+        proved: &[Self],
+    ) -> Result<(), Flaw> {
         // The points depend on the public key, so partials under another one would give other outputs.
-        (self.claim.request, self.claim.public_key) == (*request, certified.public_key)
-            && self.claim.is_post_quantum == certified.is_post_quantum()
+        let fits = |Self { node, claim, .. }: &Self| {
+            (claim.request, claim.public_key) == (*request, certified.public_key)
+                && (claim.prf_keys > 0) == certified.is_post_quantum()
+                && usize::from(claim.prf_keys) == pieces.held_by(*node).len()
+        };
+        if proved.iter().all(fits) { Ok(()) } else { Err(Flaw::Mismatched) }
     }
 
     fn agrees_with(&self, other: &Self) -> bool {
         self.prf_values.as_flattened().ct_eq(other.prf_values.as_flattened()).into()
+    }
+}
+
+/// The values of one PRF key at the points of a request.
+pub(super) type Values = [[u8; 32]];
+
+/// The curve's part of a request's outputs: each encoded point, and its multiple by the key.
+pub(super) struct Product {
+    request: Digest,
+    points: Vec<[u8; 32]>,
+    multiples: Zeroizing<Vec<RistrettoPoint>>,
+}
+
+impl Product {
+    /// Interpolates the partials of all these holders, if their shares make up the key.
+    pub(super) fn of(certified: &CertificateCore, request: &Digest, proved: &[Proved]) -> Result<Self, Flaw> {
+        let holders = Proved::holders(certified, proved.iter()).ok_or(Flaw::Mismatched)?;
+        Ok(Self::interpolate(request, &holders, &Vec::from_iter(proved)))
+    }
+
+    fn interpolate(request: &Digest, holders: &Holders, proved: &[&Proved]) -> Self {
+        let points = proved.first().map_or(&[][..], |first| &first.points);
+        let multiple = |index| {
+            let partials = proved.iter().filter_map(|one| one.partials.get(index).copied());
+            holders.interpolation.apply::<Ristretto255>(partials)
+        };
+        let multiples = Zeroizing::new((0..points.len()).map(multiple).collect());
+        Self { request: *request, points: points.iter().map(Ristretto255::encode).collect(), multiples }
+    }
+
+    /// The output of each item, given the values of every PRF key of the version.
+    pub(super) fn outputs(&self, values: &[&Values]) -> Vec<Output> {
+        (0..self.points.len()).filter_map(|index| self.output(index, values)).collect()
+    }
+
+    /// The output of the item with an index.
+    pub(super) fn output(&self, index: usize, values: &[&Values]) -> Option<Output> {
+        let point = self.points.get(index)?;
+        let multiple = self.multiples.get(index)?;
+        let prf =
+            values.iter().map(|of_key| of_key.get(index).map(<[u8; 32]>::as_slice)).collect::<Option<Vec<_>>>()?;
+        let value = match prf.as_slice() {
+            [] => hashed_output(point, multiple),
+            prf => hybrid_output(point, multiple, &Zeroizing::new(prf.concat())),
+        };
+        Some(Output { value, nonce: nonce(&self.request, index) })
     }
 }

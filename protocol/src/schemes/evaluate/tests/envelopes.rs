@@ -2,6 +2,7 @@
 
 mod constant_time;
 mod post_quantum;
+mod seats;
 mod vectors;
 
 use std::sync::Arc;
@@ -361,7 +362,7 @@ fn a_reply_is_no_larger_than_a_valid_one_can_be() {
     let recipient = cluster.recipient(ROOT);
     let all = cluster.mixed(&recipient);
     let [reply, _] = cluster.replies([1, 2], &recipient, &all);
-    let longest = 32 + 96 * ENVELOPE_ITEMS + 16;
+    let longest = 32 + 32 * 66 * ENVELOPE_ITEMS + 16;
     let fits = |bytes| Reply { sealed: Bytes(vec![0; bytes]), ..reply.clone() }.fits(node(1));
     assert_eq!([longest, longest + 1].map(fits), [true, false]);
 }

@@ -12,8 +12,13 @@ impl Coordinator {
     pub(super) fn failure_reason(&self) -> Refusal {
         let core = self.plan.group.core();
         let plan = &self.plan;
-        let shortfall =
-            Shortfall { core, preference: &plan.preference, excluded: &plan.excluded, failed: &self.failed };
+        let shortfall = Shortfall {
+            core,
+            needed: core.threshold.get(),
+            preference: &plan.preference,
+            excluded: &plan.excluded,
+            failed: &self.failed,
+        };
         let no_session_left = || {
             let message = "no set of holders completed a signature within the request's limit of sessions";
             (shortfall.reachable().len() >= core.threshold.get())
@@ -26,6 +31,8 @@ impl Coordinator {
 /// The status of the holders after a request has failed.
 pub(crate) struct Shortfall<'a> {
     pub(crate) core: &'a CertificateCore,
+    /// How many holders the request needs.
+    pub(crate) needed: usize,
     /// The holders that could be asked.
     pub(crate) preference: &'a [NodeId],
     pub(crate) excluded: &'a BTreeSet<NodeId>,
@@ -46,7 +53,7 @@ impl Shortfall<'_> {
         for refusal in self.failed.values().flatten() {
             by_code.entry(refusal.code).or_default().push(refusal);
         }
-        let others_too_few = |refusals: usize| core.holders.len().saturating_sub(refusals) < core.threshold.get();
+        let others_too_few = |refusals: usize| core.holders.len().saturating_sub(refusals) < self.needed;
         by_code.into_values().find(|list| others_too_few(list.len())).and_then(|list| list.first().copied().cloned())
     }
 
@@ -64,7 +71,7 @@ impl Shortfall<'_> {
 
     pub(crate) fn below_threshold(&self) -> Refusal {
         let core = self.core;
-        let needed = core.threshold.get();
+        let needed = self.needed;
         let reachable = self.reachable();
         let refused: Vec<String> = self
             .failed
@@ -78,7 +85,9 @@ impl Shortfall<'_> {
         let unreachable: Vec<String> = core.holders.iter().filter(is_unreachable).map(NodeId::to_string).collect();
         let excluded: Vec<String> = self.excluded.iter().map(NodeId::to_string).collect();
         let number = |count: usize| Detail::Number(u64::try_from(count).unwrap_or(u64::MAX));
-        let mut message = format!("key `{}` needs {needed} holders and {} can take part", core.name, reachable.len());
+        let purpose = if needed > core.threshold.get() { " to confirm a new result," } else { "" };
+        let mut message =
+            format!("key `{}` needs {needed} holders{purpose} and {} can take part", core.name, reachable.len());
         for (what, list) in [("unreachable", &unreachable), ("refused", &refused), ("excluded", &excluded)] {
             if !list.is_empty() {
                 message.push_str(&format!("; {what}: {}", list.join(", ")));

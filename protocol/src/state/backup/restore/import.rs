@@ -163,12 +163,15 @@ fn check_votes(
     core: &CertificateCore,
     ready: &BTreeMap<NodeId, Ready>,
 ) -> Result<(), Stop> {
-    let roster = &record.terms.roster;
+    // A version with seats goes only to the nodes that get one, and each must have the seat of its number.
+    let pieces = core.pieces().restored(&record.terms.roster);
+    let roster = &Vec::from_iter(record.terms.roster.iter().copied().filter(|node| pieces.admits(*node)));
     let rules = Rules::of(cluster.state_version)?;
     if !rules.knows_extensions_of(core) {
         let message = format!(
-            "key `{}` is a generated RSA key, which needs state version 5: run `symbolon cluster upgrade --to 5`",
-            core.name
+            "key `{}` is {}, which needs state version 5: run `symbolon cluster upgrade --to 5`",
+            core.name,
+            core.extension_name()
         );
         return Err(RequiredVersion(5).mark(Refusal::new(ErrorCode::WrongState, message)).into());
     }
@@ -176,6 +179,7 @@ fn check_votes(
         && record.loaded.is_some_and(|loaded| loaded.epoch == core.epoch)
         && (&core.roster, &core.holders) == (roster, roster)
         && core.has_all_words()
+        && core.pieces() == pieces
         && (core.key.suite() != KeySuite::Rsa || rules.has_import)
         && Threshold::new(core.threshold.get(), roster.len()).is_some();
     if !fits {
@@ -254,6 +258,10 @@ pub(super) fn activate(
         read(tables, &schema::restored_extras(id))?.unwrap_or_default();
     if (is_post_quantum || core.is_post_quantum()) && Rules::of(cluster.state_version)?.has_post_quantum {
         post_quantum::require(tables, id)?;
+    }
+    if core.has_seating() {
+        // The nodes of the old cluster never proved that they erased their seats.
+        tables.put(schema::restored_exposure(id, number), &true);
     }
     // Keep a rule that is already there: an administrator may have changed it since another version was restored.
     if earlier.rule.is_some() && !crate::state::keys::earlier::had_rule(tables, id)? {

@@ -217,7 +217,7 @@ fn nobody_can_strip_the_prf_key() {
         let share = HolderShare::new(own.node(), own.secret().to_bytes().into(), &stripped).unwrap();
         contributions.push(contribute(&share, &identity(1), request).unwrap());
         replies.push(
-            forge_reply(one.recipient.offer(), request, share, None, 1, &identity(1), &mut one.cluster.rng.clone())
+            forge_reply(one.recipient.offer(), request, share, &[], 1, &identity(1), &mut one.cluster.rng.clone())
                 .unwrap(),
         );
     }

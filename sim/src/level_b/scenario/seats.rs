@@ -1,0 +1,125 @@
+//! The seats of 3-of-5 versions move among seven nodes. No node ever has two, and the data stays readable.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use symbolon_protocol::id::{KeyId, KeyVersion, NodeId};
+use symbolon_protocol::request::{Action, KeyCommand, QuantumThreshold, VersionSelector};
+
+use super::archive::{Archive, DataWorld, KEY_NAMES};
+use super::keys::numbered_version_on;
+use super::post_quantum::endure;
+use super::world::World;
+use crate::level_b::byzantine::ENVELOPE_LIES;
+use crate::level_b::client::plan;
+use crate::level_b::cluster::Shape;
+use crate::level_b::evaluation::checks::{Bug, ONE_SEAT};
+
+const THRESHOLD: usize = 3;
+const SEATS: usize = 5;
+/// The PRF keys of one seat, out of five.
+const KEYS_OF_A_SEAT: usize = 4;
+const MOVES: usize = 8;
+
+pub(super) async fn play(seed: u64, bug: Option<Bug>) -> Result<String, String> {
+    let world = World::found(seed, Shape { learners: 2, ..Shape::of(5) })?.start_for_data(bug).await?;
+    let World { cluster, chance, .. } = &world;
+    cluster.network.lose(0);
+    let mut archive = Archive::create(&world, THRESHOLD, None).await?;
+    let roster = Vec::from_iter(chance.shuffled(&cluster.members()).into_iter().take(SEATS));
+    give_seats(&world, archive.derive, &roster).await?;
+    let version = give_seats(&world, archive.encrypt, &roster).await?;
+    archive.add_ciphertext(world.admin()).await?;
+
+    let mut moving = Moving { world: &world, key: archive.encrypt, version, seen: BTreeMap::new() };
+    moving.check()?;
+    for _ in 0..MOVES {
+        moving.replace_one().await?;
+    }
+    archive.check(world.admin()).await?;
+
+    let liar = [chance.pick(&moving.roster()?)?];
+    for lie in chance.shuffled(&ENVELOPE_LIES) {
+        endure(&world, &mut archive, &liar, lie).await.map_err(|why| format!("{lie:?}: {why}"))?;
+    }
+    world.report(None).await
+}
+
+/// Rotates a key to a version with seats, and returns that.
+async fn give_seats(world: &DataWorld, key: KeyId, roster: &[NodeId]) -> Result<KeyVersion, String> {
+    let on = world.any_member()?;
+    let action = Action::RotateKey { plan: plan(roster.to_vec(), THRESHOLD)?, expires_ms: None };
+    let rotate = KeyCommand::RotateWithSeats { quantum_threshold: QuantumThreshold::Auto, action };
+    let view = world
+        .client
+        .generate(on, &key.to_string(), || world.about(rotate.clone(), key, VersionSelector::Active))
+        .await?;
+    world.certify(on, &view).await?;
+    world.cluster.settle().await?;
+    view.current.ok_or_else(|| "a rotated key has no current version".to_owned())
+}
+
+/// A version whose seats move.
+struct Moving<'a> {
+    world: &'a DataWorld,
+    key: KeyId,
+    version: KeyVersion,
+    /// Every PRF key that each machine has ever stored.
+    seen: BTreeMap<NodeId, BTreeSet<[u8; 32]>>,
+}
+
+impl Moving<'_> {
+    fn roster(&self) -> Result<Vec<NodeId>, String> {
+        let cluster = &self.world.cluster;
+        Ok(numbered_version_on(cluster, cluster.leader()?, &self.key, self.version)?.roster)
+    }
+
+    /// Asks to replace a random holder with a random other node, which may crash at once.
+    async fn replace_one(&mut self) -> Result<(), String> {
+        let World { cluster, chance, .. } = self.world;
+        let mut roster = chance.shuffled(&self.roster()?);
+        let newcomer = self.world.any_except(&roster)?;
+        roster.pop();
+        roster.push(newcomer);
+        let on = self.world.any_except(&[newcomer])?;
+        let version = (self.key, self.version);
+        let action = Action::ReshareKey { plan: plan(roster.clone(), THRESHOLD)?, absent: Vec::new() };
+        match self.world.begin(on, &action, version).await {
+            Err(why) if why.contains("no node may ever have two") => {
+                cluster.trace.note("a second seat was refused", b"");
+                return Ok(());
+            }
+            begun => begun?,
+        }
+        if chance.pick(&[true, false])? {
+            let remains = cluster.crash(newcomer).await?;
+            self.world.until_reshared(on, version).await?;
+            cluster.restart(newcomer, remains).await?;
+            cluster.recover().await?;
+        }
+        let is_healed = |on, _: &_| {
+            let record = numbered_version_on(cluster, on, &self.key, self.version)?;
+            Ok(record.is_final() && record.core().is_some_and(|core| core.holders == core.roster))
+        };
+        self.world.until_reshared(on, version).await?;
+        cluster.until("every seat to be filled", |cluster| cluster.all(is_healed)).await?;
+        let [name, ..] = KEY_NAMES;
+        self.world.certify_all(name).await?;
+        self.check()
+    }
+
+    fn check(&mut self) -> Result<(), String> {
+        let cluster = &self.world.cluster;
+        let members = cluster.members();
+        for node in &members {
+            // With the bug, the last two members are one machine.
+            let is_alias = self.world.library().has(Bug::ForgetsSeats) && members.last() == Some(node);
+            let machine = if is_alias { members.iter().rev().nth(1).unwrap_or(node) } else { node };
+            let seen = self.seen.entry(*machine).or_default();
+            seen.extend(cluster.prf_keys_on(*node, &self.key)?);
+            if ![0, KEYS_OF_A_SEAT].contains(&seen.len()) {
+                return Err(format!("{ONE_SEAT}: node {machine} has had {} PRF keys", seen.len()));
+            }
+        }
+        Ok(())
+    }
+}
