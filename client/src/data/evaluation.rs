@@ -30,6 +30,9 @@ use crate::transport::link::rpc::{Rpc, Sign};
 use crate::trust::key_cache::Need;
 use crate::trust::{Basis, Certified, Trust, bad, is_newer, newer, read};
 
+/// The detail that marks the refusal of a [doubtful](Checked::Doubtful) reply.
+const UNCONFIRMED: &str = "unconfirmed";
+
 /// The results of an evaluation.
 #[derive(Clone)]
 pub(crate) struct Evaluated {
@@ -133,9 +136,11 @@ impl Client {
         };
         let holders = known.as_ref().map(|known| known.core.holders.as_slice());
         let evaluated = self.call_preferring(exchange, holders.unwrap_or_default(), |checked| checked).await;
-        // No coordinator did better, so the ciphertexts that stay shut are taken to be false.
-        let fallback = lock(&doubtful).take().map(|(evaluated, _)| evaluated);
-        evaluated.or_else(|refusal| fallback.ok_or_else(|| Error::from(refusal).of_request(request.0)))
+        match (evaluated, lock(&doubtful).take()) {
+            // No coordinator did better, so the ciphertexts that stay shut are taken to be false.
+            (Err(refusal), Some((fallback, _))) if refusal.details.contains_key(UNCONFIRMED) => Ok(fallback),
+            (evaluated, _) => evaluated.map_err(|refusal| Error::from(refusal).of_request(request.0)),
+        }
     }
 }
 
@@ -229,7 +234,9 @@ impl Rpc for Exchange<'_> {
                     self.keep_doubtful(evaluated, shut);
                     if std::mem::replace(&mut terms.asks_everyone, true) {
                         let message = "a ciphertext does not open, and too few holders answered to confirm that";
-                        return Ok(Err(Refusal::new(ErrorCode::VerificationFailed, message)));
+                        return Ok(Err(
+                            Refusal::new(ErrorCode::VerificationFailed, message).with(UNCONFIRMED, Detail::Number(1))
+                        ));
                     }
                 }
                 Ok(Checked::Disputed) if !terms.asks_everyone => terms.asks_everyone = true,

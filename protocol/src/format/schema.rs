@@ -295,8 +295,8 @@ pub mod replicated {
         SWITCH = 0x98, switch();
         /// The seats of a version, and every node that a resharing has given one.
         SEATS = 0x9b, seats(id: &KeyId => id.as_bytes(), number: KeyVersion => number.get().to_be_bytes());
-        /// The quantum threshold that was chosen for a key's new versions.
-        QUANTUM_THRESHOLDS = 0x9c, quantum_threshold(id: &KeyId => id.as_bytes());
+        /// A version's quantum threshold, if that was chosen by number. Its successor keeps it.
+        QUANTUM_THRESHOLDS = 0x9c, quantum_threshold(id: &KeyId => id.as_bytes(), number: KeyVersion => number.get().to_be_bytes());
         /// Marks a cluster that is strict or switching (singleton).
         STRICT = 0x9a, strict();
         /// Marks a client's or custodian's key that is known to commit to an ML-DSA key.

@@ -70,20 +70,21 @@ fn is_in_use(key: &VerifiedKey, number: KeyVersion) -> bool {
     key.view.version(number).is_some_and(|version| key.purpose().maintains(version.state))
 }
 
-/// After a node has left: warns of the post-quantum keys that this has weakened, since resharing them looks like the cure.
+/// After a node has left: warns of the keys that this has weakened, since resharing them looks like the cure.
 pub(crate) async fn warn_of_exposed(context: &Context, client: &Client) {
     let Ok(Weakened { exposed, with_lost_seats }) = Weakened::read(client).await else {
         return context.out.warn("run `symbolon report algorithms` to see whether a post-quantum key needs a rotation");
     };
     if !exposed.is_empty() {
         context.out.warn(&format!(
-            "a lost node held versions of these keys, which are no longer post-quantum, even after a resharing: {}. Run \
-             `symbolon key rotate --all --exposed`; `symbolon report algorithms` has the further steps",
-first_of(exposed.iter())));
+            "a lost node held versions of these keys, which are no longer post-quantum, even after a resharing: {}. \
+             Run `symbolon key rotate --all --exposed`; `symbolon report algorithms` has the further steps",
+            first_of(exposed.iter())
+        ));
     }
     if !with_lost_seats.is_empty() {
         context.out.warn(&format!(
-            "a lost node had a seat of these keys, so an attacker who breaks the curve needs one holder less, even \
+            "a lost node had a seat of these keys, so an attacker who breaks the curve needs fewer holders, even \
              after a resharing: {}. Run `symbolon key rotate --all --exposed`",
             first_of(with_lost_seats.iter())
         ));

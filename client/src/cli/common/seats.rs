@@ -13,11 +13,11 @@ const PREVIEW: &str = "seats are a preview: their construction has had no outsid
 
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub(crate) struct QuantumOptions {
-    /// Holders that an attacker who breaks the curve must need, or `auto`; implies --post-quantum (preview)
+    /// Holders that an attacker who breaks the curve must need, or auto
     ///
-    /// Each one above 1 makes encryption and derivation need one more holder. `auto` is the highest number with which
-    /// they still work while one holder is down: 1 on three nodes, 2 on five. Later versions keep the choice. Without
-    /// it, a new key has 1, or `auto` in a strict cluster.
+    /// This is a preview, and implies --post-quantum. Each holder above 1 makes encryption and derivation need one
+    /// more. `auto` is the highest number with which they still work while one holder is down: 1 on three nodes, 2 on
+    /// five. Later versions keep the choice. Without it, a new key has 1, or `auto` in a strict cluster.
     #[arg(long, value_name = "N", value_parser = quantum_threshold)]
     pub(crate) quantum_threshold: Option<QuantumThreshold>,
 }

@@ -32,7 +32,7 @@ const LOOK: Duration = Duration::from_millis(250);
 /// Who holds shares.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Holders {
-    /// Holders required to use the key [default: more than half of the roster]
+    /// Holders required to use the key [default: more than half]
     ///
     /// To generate an RSA key, the default is half of the roster, rounded up, and at most 4.
     #[arg(long, value_name = "T")]
@@ -68,7 +68,7 @@ pub(crate) struct Create {
     /// Tag; may be repeated
     #[arg(long = "tag", value_name = "NAME=VALUE", value_parser = parse::tag)]
     tags: Vec<(String, String)>,
-    /// Include the key in backups, which the cluster's custodians can restore
+    /// Include the key in backups, which the custodians can restore
     #[arg(long)]
     pub(super) backup: bool,
     #[command(flatten)]

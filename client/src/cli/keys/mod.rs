@@ -49,20 +49,19 @@ pub(crate) enum Command {
     Create {
         #[command(flatten)]
         key: Create,
-        /// Purpose of the key: sign, encrypt (files, data keys, secrets), derive (derived keys, MACs) or agree
-        /// (public-key encryption with age or HPKE)
+        /// Purpose: sign, encrypt (files, data keys, secrets), derive (derived keys, MACs) or agree (age and HPKE)
         #[arg(long, default_value = "sign", value_parser = parse::purpose)]
         purpose: KeyPurpose,
-        /// Algorithm of a signing key: ed25519, ecdsa-p256, ecdsa-secp256k1, bip340, ed25519-mldsa65 or rsa. ECDSA and
+        /// Signing algorithm: ed25519, ecdsa-p256, ecdsa-secp256k1, bip340, ed25519-mldsa65 or rsa. ECDSA and
         /// RSA are previews
         #[arg(long, default_value = "ed25519", value_parser = parse::suite)]
         suite: KeySuite,
         #[command(flatten)]
         rsa: generation::RsaOptions,
-        /// Exclude the key from backups despite any setting, and from their warnings
+        /// Exclude the key from backups and their warnings, despite settings
         #[arg(long, conflicts_with = "backup")]
         no_backup: bool,
-        /// Make every version of an encrypt or derive key resist a quantum computer
+        /// Make an encrypt or derive key resist a quantum computer
         #[arg(long)]
         post_quantum: bool,
         #[command(flatten)]

@@ -184,7 +184,11 @@ async fn finish(
         return Ok(document);
     }
     context.out.line(&format!("key {key} version {version} has new shares: epoch {}", core.epoch))?;
-    context.out.line(&format!("any {} of {}", core.threshold, node_names(client, &core.roster).join(", ")))?;
+    let holders = node_names(client, &core.roster).join(", ");
+    match core.seats() {
+        Some(_) => context.out.line(&format!("held by {holders}"))?,
+        None => context.out.line(&format!("any {} of {holders}", core.threshold))?,
+    }
     if !shares.stale.is_empty() {
         context.out.line(&format!("without a share: {}", node_names(client, &shares.stale).join(", ")))?;
     }

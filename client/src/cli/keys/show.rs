@@ -148,10 +148,10 @@ fn print_key(
             Some(_) => out.line(&format!("  held by {holders}"))?,
             None => out.line(&format!("  any {} of {holders}", version.threshold))?,
         }
-        let needed = key.holders_needed(version.number).filter(|_| purpose.maintains(version.state));
-        let outcome = needed.into_iter().flat_map(|needed| seats::outcome(needed, client.trust().strictness()));
-        for line in outcome.chain(history.and_then(|history| seats::loss(client, history))) {
-            out.line(&format!("  {line}"))?;
+        if let Some(needed) = key.holders_needed(version.number).filter(|_| purpose.maintains(version.state)) {
+            let outcome = seats::outcome(needed, client.trust().strictness()).into_iter();
+            let loss = history.and_then(|history| seats::loss(client, history));
+            outcome.chain(loss).try_for_each(|line| out.line(&format!("  {line}")))?;
         }
         if let Some(ms) = version.expires_ms {
             out.line(&format!("  expires {}", parse::rfc3339(ms)))?;

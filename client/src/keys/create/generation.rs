@@ -252,10 +252,11 @@ impl Client {
         name: &Name,
         KeyKind(kind): KeyKind,
         key: NewKey,
-        CreateOptions { deletion: rules, no_backup, parent, post_quantum, quantum_threshold, .. }: CreateOptions,
+        options: CreateOptions,
     ) -> Result<Created, Error> {
+        let CreateOptions { deletion: rules, no_backup, parent, post_quantum, quantum_threshold, .. } = options;
         let started = Instant::now();
-        let may_degrade = key.ceremony.is_none();
+        let may_degrade = key.ceremony.is_none() && !options.allow_degraded;
         let action = key.into_action(name);
         let command = if let Some(quantum_threshold) = quantum_threshold {
             KeyCommand::CreateWithSeats { purpose: kind.purpose(), quantum_threshold, rules, no_backup, parent, action }
@@ -340,7 +341,8 @@ impl Client {
         };
         let prepared = self.prepare_for(command, key, VersionSelector::Active)?;
         let id = prepared.id;
-        let mut committed = self.commit_version(prepared, key, name).await.map_err(suggest_degraded)?;
+        let committed = self.commit_version(prepared, key, name).await;
+        let mut committed = if options.allow_degraded { committed? } else { committed.map_err(suggest_degraded)? };
         self.key_cache().remove(name);
         let enforcement = committed.enforcement.take();
         // One node could pass a staged version off as active. A majority's answer also retires the old version in this process.

@@ -388,7 +388,7 @@ impl<P: Platform> KeyInventory<P> {
         let can_generate = key.id.suite() != KeySuite::Rsa || RsaSize::check_shape(record.threshold, nodes).is_ok();
         let has_stopped_rotating = state == KeyState::Active
             && key.policy.rotate_every_ms.is_some()
-            && (record.rotate_ms.is_none() || !can_generate || !can_keep_seats(&record));
+            && (record.rotate_ms.is_none() || !can_generate || !can_keep_seats(&self.cx.tables(), &key, &record)?);
         let facts = KeyFacts::of_version(&self.cx.tables(), key, &record)?;
         Ok(Some(KeySummary {
             id,

@@ -153,14 +153,14 @@ fn a_node_votes_only_for_exactly_the_keys_of_its_seat() {
 #[test]
 fn a_successor_gets_the_keys_of_its_seat_from_honest_dealers() {
     let key = Sharing::seated(3, 5, 1);
-    let roster = nodes(&[6, 5, 4, 2, 1]);
+    let roster = nodes(&[6, 5, 4, 7, 3]);
     let pieces = key.with_occupants(key.seats().at_resharing(&roster, &key.occupants()).unwrap());
     let lie = |from: NodeId, _, honest: &[u8]| {
         if from.get() <= 2 { flip_last(honest) } else { Zeroizing::new(honest.to_vec()) }
     };
     let (moved, log) = reshare_to(&key, &roster, &pieces, lie);
     assert_eq!(log.result.unwrap().dealers, nodes(&[3, 4, 5]));
-    for (now, before) in [(6, 3), (5, 5), (4, 4), (2, 2), (1, 1)] {
+    for (now, before) in [(6, 1), (5, 5), (4, 4), (7, 2), (3, 3)] {
         assert_eq!(moved.keys_of(node(now)), key.keys_of(node(before)));
     }
 }

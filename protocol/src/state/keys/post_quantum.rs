@@ -11,6 +11,7 @@ use crate::command::request::check_post_quantum;
 use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::CertificateCore;
 use crate::model::pieces::Pieces;
+use crate::model::roster::RosterPlan;
 use crate::model::seats::{QuantumThreshold, Seats};
 use crate::model::settings::Setting;
 use crate::sharing::generate::PrfKeys;
@@ -57,18 +58,19 @@ fn current_tolerance(tables: &impl Tables, key: &KeyRecord) -> Result<u8, StoreF
     Ok(seats.map_or(0, Seats::tolerance))
 }
 
-/// The quantum threshold of a key's next version, if no request names one: that which was last chosen for the key.
-/// Otherwise it is no lower than before, follows the key's parent as far as the shape allows, and in a strict cluster is
-/// at least the automatic one.
+/// The quantum threshold that was chosen by number for a key's current version.
+fn chosen_threshold(tables: &impl Tables, key: &KeyRecord) -> Result<Option<u8>, StoreFault> {
+    key.current.map_or(Ok(None), |current| read(tables, &schema::quantum_threshold(&key.id, current)))
+}
+
+/// The quantum threshold of a key's next version, if nobody has chosen one. It is no lower than before, follows the
+/// key's parent as far as the shape allows, and in a strict cluster is at least the automatic one.
 fn inherited_threshold(
     tables: &impl Tables,
     key: &KeyRecord,
     threshold: Threshold,
     nodes: usize,
 ) -> Result<u8, StoreFault> {
-    if let Some(chosen) = read(tables, &schema::quantum_threshold(&key.id))? {
-        return Ok(chosen);
-    }
     let mut tolerance = current_tolerance(tables, key)?;
     let mut is_automatic = strict::is_strict(tables)?;
     if let Some(parent) =
@@ -76,7 +78,7 @@ fn inherited_threshold(
     {
         tolerance =
             tolerance.max(current_tolerance(tables, &parent)?.min(Seats::highest_tolerance(threshold, nodes, 0)));
-        is_automatic &= tables.get(&schema::quantum_threshold(&parent.id))?.is_none();
+        is_automatic &= chosen_threshold(tables, &parent)?.is_none();
     }
     if is_automatic {
         tolerance = tolerance.max(Seats::highest_tolerance(threshold, nodes, 1));
@@ -84,47 +86,74 @@ fn inherited_threshold(
     Ok(tolerance + 1)
 }
 
+/// The seats of a version that is yet to be generated.
+#[derive(Default)]
+struct SeatPlan {
+    seats: Option<Seats>,
+    /// Its quantum threshold, if that was chosen by number.
+    chosen: Option<u8>,
+}
+
+impl SeatPlan {
+    fn new(
+        tables: &impl Tables,
+        key: &KeyRecord,
+        placement: &Placement,
+        asked: Option<QuantumThreshold>,
+    ) -> Result<Self, Stop> {
+        if !Rules::in_force(tables)?.has_seats || !is_required(tables, &key.id)? {
+            return Ok(Self::default());
+        }
+        let threshold = placement.plan.threshold;
+        let nodes = placement.intended_holders();
+        let chosen = match asked {
+            Some(QuantumThreshold::Holders(count)) => Some(count),
+            Some(QuantumThreshold::Auto) => None,
+            None => chosen_threshold(tables, key)?,
+        };
+        let wanted = match asked.or(chosen.map(QuantumThreshold::Holders)) {
+            Some(wanted) => wanted,
+            None => QuantumThreshold::Holders(inherited_threshold(tables, key, threshold, nodes)?),
+        };
+        let of_key = |refusal: Refusal| Refusal::new(refusal.code, format!("key `{}`: {}", key.name, refusal.message));
+        let seats = Seats::new(nodes, wanted.resolve(threshold, nodes).map_err(of_key)? - 1);
+        if seats.is_some() && !placement.awaited.is_empty() {
+            let message = format!("key `{}` has seats, and is generated only while its whole roster is up", key.name);
+            return refuse(ErrorCode::RosterUnreachable, message);
+        }
+        Ok(Self { seats, chosen })
+    }
+}
+
 /// Decides and records the seats of a key's latest version, which is about to be generated. Writes nothing if it is
-/// refused.
+/// refused. The records are that version's own, so one that never becomes current changes no later one.
 pub(super) fn plan_seats(
     tables: &mut Transaction<'_>,
     key: &KeyRecord,
     placement: &Placement,
     asked: Option<QuantumThreshold>,
 ) -> Result<(), Stop> {
-    if !Rules::in_force(tables)?.has_seats || !is_required(tables, &key.id)? {
-        return Ok(());
-    }
-    let threshold = placement.plan.threshold;
-    let nodes = placement.intended_holders();
-    let wanted = match asked {
-        Some(asked) => asked,
-        None => QuantumThreshold::Holders(inherited_threshold(tables, key, threshold, nodes)?),
-    };
-    if let Some(seats) = Seats::new(nodes, wanted.resolve(threshold, nodes)? - 1) {
-        if !placement.awaited.is_empty() {
-            let message = format!(
-                "key `{}` has a quantum threshold above 1, and is generated only while its whole roster is up: bring the \
-                 node back, or name the nodes that are up with --roster",
-                key.name
-            );
-            return refuse(ErrorCode::InvalidArgument, message);
-        }
+    let SeatPlan { seats, chosen } = SeatPlan::new(tables, key, placement, asked)?;
+    if let Some(seats) = seats {
         seats::reserve(tables, &key.id, key.latest, seats);
     }
-    match asked {
-        Some(QuantumThreshold::Holders(count)) => tables.put(schema::quantum_threshold(&key.id), &count),
-        Some(QuantumThreshold::Auto) => tables.remove(schema::quantum_threshold(&key.id)),
-        None => {}
+    if let Some(count) = chosen {
+        tables.put(schema::quantum_threshold(&key.id, key.latest), &count);
     }
     Ok(())
 }
 
-/// Whether a version's roster could generate a successor with the same quantum threshold.
-#[must_use]
-pub fn can_keep_seats(version: &VersionRecord) -> bool {
-    let seats = version.core().and_then(|core| core.pieces().seats());
-    seats.is_none_or(|seats| seats.tolerance() <= Seats::highest_tolerance(version.threshold, version.roster.len(), 0))
+/// Whether an automatic rotation of a key's current version could have the seats that it needs.
+///
+/// # Errors
+/// [`StoreFault`] when the tables cannot be read.
+pub fn can_keep_seats(tables: &impl Tables, key: &KeyRecord, current: &VersionRecord) -> Result<bool, StoreFault> {
+    let plan = RosterPlan { roster: current.roster.clone(), spares: Vec::new(), threshold: current.threshold };
+    match SeatPlan::new(tables, key, &Placement { plan, awaited: current.awaited().collect() }, None) {
+        Ok(_) => Ok(true),
+        Err(Stop::Refused(_)) => Ok(false),
+        Err(Stop::Fault(fault)) => Err(fault),
+    }
 }
 
 /// The PRF keys that the generation of a pending version is to produce.
@@ -153,7 +182,7 @@ pub(crate) fn check_generated(tables: &impl Tables, core: &CertificateCore) -> R
     Ok(())
 }
 
-fn former_holders(tables: &impl Tables, core: &CertificateCore) -> Result<BTreeSet<NodeId>, StoreFault> {
+pub(crate) fn former_holders(tables: &impl Tables, core: &CertificateCore) -> Result<BTreeSet<NodeId>, StoreFault> {
     Ok(read(tables, &schema::former_prf_holders(&core.key, core.version))?.unwrap_or_default())
 }
 

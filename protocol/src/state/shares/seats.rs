@@ -14,6 +14,7 @@ use crate::format::v1::genesis::Member;
 use crate::model::pieces::{Pieces, Placement};
 use crate::model::seats::{Occupants, Seats, Unseated};
 use crate::sharing::generate::Ceremony;
+use crate::state::keys::post_quantum::former_holders;
 use crate::state::records::{self, VersionRecord};
 use crate::state::{Stop, refuse};
 
@@ -137,8 +138,13 @@ impl SeatHistory {
         let Some(core) = version.core() else { return Ok(None) };
         let Some(SeatRecord { seats, history }) = record(tables, core)? else { return Ok(None) };
         let mut lost = leaked_holders(&version.shares, &records::left(tables, version)?);
+        // Even an attempt that leaves no share set behind may have sent a node its pieces.
+        let erased = former_holders(tables, core)?;
         for node in history.keys() {
-            lost.extend(tables.get(&schema::lost_member(*node))?.map(|_| *node));
+            let has_left = tables.get(&schema::member(*node))?.is_none();
+            if has_left && (!erased.contains(node) || tables.get(&schema::lost_member(*node))?.is_some()) {
+                lost.insert(*node);
+            }
         }
         let is_restored = tables.get(&schema::restored_exposure(&core.key, core.version))?.is_some();
         Ok(Some(Self { quantum_threshold: seats.tolerance() + 1, seats: history, lost, is_restored }))

@@ -76,7 +76,7 @@ async fn a_strict_cluster_of_five_writes_with_four_reads_with_three_and_keeps_se
     cluster.wait_ready();
     assert!(await_margins(&sh, 1, 0).contains(&"keys_at_write_margin".to_owned()));
     sh.ok(&format!("symbolon key refresh data; {READ}; symbolon encrypt data plain --out more"));
-    sh.fails(2, "whole roster", "symbolon key rotate data --allow-degraded --roster node1,node2,node3,node4,node5");
+    sh.fails(4, "whole roster", "symbolon key rotate data --allow-degraded --roster node1,node2,node3,node4,node5");
 
     cluster.stop(4);
     cluster.wait_ready();
@@ -84,7 +84,7 @@ async fn a_strict_cluster_of_five_writes_with_four_reads_with_three_and_keeps_se
     sh.ok(&format!("{DECRYPT}; symbolon status")).prints("3 (4 to write)");
     sh.run("symbolon decrypt file --context tenant=b").exits(6).says("context");
     for command in ["encrypt data plain --out none", "derive tokens disk"] {
-        sh.fails(4, "needs 4 holders", &format!("symbolon {command}"));
+        sh.fails(4, "4 holders are needed", &format!("symbolon {command}"));
     }
 
     cluster.rejoin(4);
@@ -143,7 +143,7 @@ fn no_node_gets_a_second_seat_and_one_command_follows_a_loss() {
     sh.ok("symbolon key rotate other --roster node1,node3,node5; symbolon key revoke other --version 1 --reason moved
         symbolon key destroy other --version 1 --confirm other");
     sh.ok("symbolon member remove node4 --lost --confirm node4")
-        .says("needs one holder less, even after a resharing: data, tokens.");
+        .says("needs fewer holders, even after a resharing: data, tokens.");
     assert_eq!(versions(&sh, "data")[0]["seats"]["margin"], 1);
     sh.ok("symbolon key show data")
         .prints("with the seats of node4, an attacker who breaks the curve needs 1 more holder");
@@ -171,7 +171,7 @@ fn a_quantum_threshold_is_chosen_by_its_outcome_and_kept() {
     let cluster = Cluster::start(3);
     let sh = Shell::new(cluster.cli());
     let create = "symbolon key create data --purpose encrypt --quantum-threshold";
-    sh.fails(2, "from 1 to 2", &format!("{create} 3"));
+    sh.fails(2, "of at most 2", &format!("{create} 3"));
     sh.fails(2, "or `auto`", &format!("{create} 0"));
     sh.fails(2, "--purpose encrypt", "symbolon key create signing --quantum-threshold 2");
     sh.ok(&format!("{create} auto")).says("leaves its quantum threshold at 1").prints("2 holders must be up to write");
@@ -189,7 +189,7 @@ fn a_quantum_threshold_is_chosen_by_its_outcome_and_kept() {
             "{{ cat base.toml; printf '[keys.more]\npurpose = \"derive\"\nbackup = false\nquantum_threshold = {value}\n'; }} >cluster.toml"
         )
     };
-    sh.fails(2, "from 1 to 2", &format!("{}; symbolon config plan cluster.toml", with("3")));
+    sh.fails(2, "of at most 2", &format!("{}; symbolon config plan cluster.toml", with("3")));
     sh.run(&format!("{}; symbolon config plan cluster.toml", with("2")))
         .exits(5)
         .prints("3 holders must be up to write, and 3 to read");
@@ -240,6 +240,9 @@ fn a_restore_keeps_the_seats_or_merges_them_on_request() {
     ));
     sh.ok("symbolon restore apply *.handover").says("has 3 holders, and needs 4 to encrypt or derive");
     sh.ok(&format!("symbolon restore confirm --all; {DECRYPT}"));
+    sh.run("symbolon key rotate --all --exposed").exits(4).prints("a quantum threshold of at most 1");
+    sh.ok("symbolon key rotate --all --exposed --quantum-threshold 1 || test $? = 4");
+    assert_eq!(quantum_thresholds(&sh, "data"), json!([2, 1]));
 }
 
 #[test]

@@ -229,9 +229,10 @@ impl Planner<'_> {
         let threshold = threshold.map_or(Threshold::default_for(count), |threshold| Threshold::new(threshold, count));
         let Some(threshold) = threshold else { return Ok(Vec::new()) };
         let usual = if strictness.is_strict() { QuantumThreshold::Auto } else { QuantumThreshold::Holders(1) };
-        let resolved = asked.unwrap_or(usual).resolve(threshold, count).map_err(|refusal| {
-            place.at("quantum_threshold").problem(refusal.message.replace("--quantum-threshold", "one"))
-        })?;
+        let resolved = asked
+            .unwrap_or(usual)
+            .resolve(threshold, count)
+            .map_err(|refusal| place.at("quantum_threshold").problem(refusal.message))?;
         let needed = HoldersNeeded::new(purpose, threshold, resolved.into());
         Ok(seats::outcome(needed, strictness).map(|line| format!("# {line}")).into())
     }
@@ -258,7 +259,9 @@ impl Planner<'_> {
         if let Some((asked, actual)) = quantum_threshold(stated, place, key.id.purpose())?.zip(actual) {
             let is_met = match asked {
                 QuantumThreshold::Holders(count) => actual == usize::from(count),
-                _ => actual > 0,
+                _ => asked
+                    .resolve(key.threshold, key.holders.try_into().unwrap_or(usize::MAX))
+                    .is_ok_and(|count| actual >= count.into()),
             };
             if !is_met {
                 return place

@@ -49,7 +49,7 @@ pub(crate) struct Many {
     #[arg(conflicts_with_all = ["post_quantum", "quantum_threshold", "exposed"])]
     before: Option<u64>,
     /// With --all: only post-quantum keys that a lost node held; also moves their secrets to the new versions
-    #[arg(long, requires = "all", conflicts_with_all = ["post_quantum", "quantum_threshold"])]
+    #[arg(long, requires = "all", conflicts_with = "post_quantum")]
     exposed: bool,
     /// With --all: number of concurrent rotations, at most 32 [default: 4]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=32), requires = "all")]
@@ -193,7 +193,7 @@ pub(super) async fn run(context: &Context, many: Many, options: RotateOptions) -
     };
     let settings = Settings { goal, before_ms, options };
     let is_left_out = |key: &&VerifiedKey| key.purpose() == KeyPurpose::Agree && step(&key.view, before_ms).is_some();
-    for key in found.iter().filter(|_| options.post_quantum).filter(is_left_out) {
+    for key in found.iter().filter(|_| goal == Goal::PostQuantum).filter(is_left_out) {
         context.out.warn(&format!("key `{}` stays classical: `agree` keys cannot be post-quantum", key.view.name));
     }
     let mut plan: Vec<(Name, Step)> = Vec::new();

@@ -45,7 +45,8 @@ pub(crate) struct Rotate {
     #[command(flatten)]
     rsa: RsaOptions,
     /// For an imported RSA key: import the new version from this file, as `key import` does [default: generate it]
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["all", "post_quantum", "quantum_threshold", "bits", "no_wait"])]
+    #[arg(long, value_name = "FILE")]
+    #[arg(conflicts_with_all = ["all", "post_quantum", "quantum_threshold", "bits", "no_wait"])]
     import: Option<SecretFile>,
     /// With --import: file whose first line is that key's passphrase [default: ask at the terminal]
     #[arg(long, value_name = "FILE", requires = "import")]

@@ -11,7 +11,8 @@ use crate::crypto::group::testing::generation;
 use crate::crypto::secrecy::testing::{classify, sent, without_leaks};
 use crate::model::pieces::{Placement, Seating};
 use crate::model::seats::Seats;
-use crate::sharing::generate::Ceremony;
+use crate::sharing::generate::{Ceremony, PrfKeys};
+use crate::state::keys::post_quantum;
 
 const VECTORS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/vectors/seats.json");
 const SECRET: [u8; 32] = [7; 32];
@@ -240,9 +241,7 @@ fn a_holder_counts_once_and_only_for_its_certified_seat() {
     };
     assert_eq!(combine(&[&first, &second, &third]), Ok(()));
     assert!(combine(&[&first, &first, &second, &second]).is_err());
-    for keys in [&version.keys[..], &version.keys[..1], &[]] {
-        assert_eq!(combine(&[&version.proved(&asked, node(1), keys), &second, &third]), Err(Flaw::Mismatched));
-    }
+
     let proved = [first, second, third];
     let are_seated = |core, members: [u16; 3]| Proved::are_seated(core, &members.map(node), &proved);
     let earlier = CertificateCore { roster: [1, 2, 5, 4].map(node).into(), ..version.core.clone() };
@@ -250,6 +249,13 @@ fn a_holder_counts_once_and_only_for_its_certified_seat() {
         [are_seated(&version.core, [1, 2, 3]), are_seated(&version.core, [1, 2, 4]), are_seated(&earlier, [1, 2, 3])],
         [true, false, false]
     );
+
+    // A holder that claims the keys of all seats.
+    let certified = version.core.clone();
+    version.core = certified.clone().with_pieces(certified.pieces().placed(|_| Placement::Merged));
+    let [_, second, third] = proved;
+    let greedy = [version.proved(&asked, node(1), &version.keys), second, third];
+    assert_eq!(Proved::combine(&certified, &asked.1.digest(), &greedy).err(), Some(Flaw::Mismatched));
 }
 
 #[test]
@@ -264,6 +270,30 @@ fn the_automatic_quantum_threshold_lets_writing_survive_one_absent_holder() {
         [0, 1, 2, 3, 4].map(|count| resolve(QuantumThreshold::Holders(count), (3, 5))),
         [None, Some(1), Some(2), Some(3), None]
     );
+}
+
+#[test]
+fn a_version_that_never_became_current_leaves_the_quantum_threshold_as_it_was() {
+    let mut cluster = Cluster::new();
+    let key = cluster.create_post_quantum("data", KeyPurpose::Encrypt).unwrap();
+    let action = Action::RotateKey { plan: plan(2, 3), expires_ms: None };
+    let raise = KeyCommand::RotateWithSeats { quantum_threshold: QuantumThreshold::Holders(2), action: action.clone() };
+    let planned = |cluster: &Cluster, number| {
+        post_quantum::prf_keys(&cluster.world.tables, &key, KeyVersion::new(number).unwrap()).unwrap()
+    };
+    cluster.ask(ROOT, Some(key), raise).unwrap();
+    assert_eq!(planned(&cluster, 2), PrfKeys::Seated(Seats::new(3, 1).unwrap()));
+
+    // The log takes no vote for a version with one key in place of the seats.
+    let row = schema::operation(&operation_id(&key, KeyVersion::new(2).unwrap()));
+    let ceremony = read::<OperationRecord>(&cluster.world.tables, &row).unwrap().unwrap().ceremony;
+    let (core, _) = crate::model::suite::tests::deal(&ceremony, &ShareSecret::new(&SECRET), &mut cluster.rng);
+    let core = core.with_pieces(Pieces::One(PrfKey::new(&SECRET).commitment()));
+    assert!(post_quantum::check_generated(&cluster.world.tables, &core).is_err());
+
+    cluster.change(key, 2, Action::RevokeKey { reason: "called off".to_owned() }).unwrap();
+    cluster.ask(ROOT, Some(key), action).unwrap();
+    assert_eq!(planned(&cluster, 3), PrfKeys::One);
 }
 
 /// `SYMBOLON_RECORD=1` writes the vector, and `check_evaluation.py` verifies it independently.
