@@ -154,6 +154,7 @@ async fn read(client: &Client, witness: &Client, number: usize) -> Option<String
         async { client.deletion_status(&witness.show_key(&key).await?).await },
         async { client.earlier_versions(&witness.show_key(&key).await?).await },
         async { client.exposed_versions(&witness.show_key(&data).await?).await },
+        async { client.seats(&witness.show_key(&name("seated")).await?).await },
         async { Ok::<_, symbolon_client::Error>(client.find_staged(&key).await) },
         async { client.backups(10).await.map(|overview| overview.keys) },
         async { client.list_clients("", 10).await.map(|page| page.clients) },
@@ -214,6 +215,7 @@ fn no_command_is_believed(scale: Scale, seat: Seat) {
     let sh = Shell::new(scene.cluster.cli());
     sh.ok("symbolon key create release --payload sshsig --namespace git
            symbolon key create data --purpose encrypt --post-quantum
+           symbolon key create seated --purpose derive --quantum-threshold 2
            echo value | symbolon secret put shop/db --key data
            symbolon login-role add jobs --method approle --broker admin --grant signer=release");
     let runtime = Runtime::new().unwrap();
