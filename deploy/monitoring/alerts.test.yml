@@ -326,6 +326,17 @@ tests:
           - {labels: '{alertname="SymbolonNodeRestarting",instance="n1"}', value: 1}
       - {expr: *firing, eval_time: 40m, exp_samples: []}
 
+  - name: a key with seats can only decrypt
+    interval: 1m
+    input_series:
+      - *up
+      - {series: 'symbolon_condition{instance="n1",condition="keys_cannot_write",impact="degraded"}', values: 1x30}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="SymbolonKeysCannotWrite"}', value: 1}
+
   - name: one agent is down, and then the other
     interval: 1m
     input_series:

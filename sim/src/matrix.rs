@@ -105,6 +105,7 @@ const PROMISES: &[Promise] = &[
     scenario("nodes: a coordinator sees no reply key", Scenario::LeaksReplyKey),
     scenario("t-1 nodes: false PRF values cause no undecryptable ciphertext", Scenario::TrustsOnePrf),
     scenario("t-1 nodes: false PRF values keep nobody from encrypting", Scenario::NeverAsksEveryone),
+    scenario("f nodes: no machine has the PRF keys of two seats", Scenario::ForgetsSeats),
     scenario("stolen disk: PRF keys are sealed", Scenario::ExposesPrfKeys),
     scenario("Raft leader: no data opens after its withdrawal is enforced", Scenario::LongLeases),
     scenario("client: opens no altered ciphertext, and none under another context", Scenario::NoContext),
