@@ -107,7 +107,10 @@ fn key_options(command: &Command) -> Vec<String> {
 }
 
 fn seat_lines(quantum_threshold: QuantumThreshold) -> Vec<String> {
-    vec![format!("post-quantum; holders that an attacker who breaks the curve needs: {quantum_threshold}")]
+    vec![
+        format!("post-quantum; holders that an attacker who breaks the curve needs: {quantum_threshold}"),
+        "each of those above 1 makes encryption and derivation need one holder more than the threshold".to_owned(),
+    ]
 }
 
 fn imported(public_key: &VerifyingKey) -> Vec<String> {

@@ -24,6 +24,9 @@ const QUARANTINE_ADVICE: &str = "a quarantined store was rolled back or runs twi
 const HOLDERS_ADVICE: &str = "bring back the holders that `symbolon status` shows as unusable, or add holders with \
                               `symbolon key reshare KEY --roster NAMES`";
 
+const SEATS_ADVICE: &str = "start the holders that are down, or fill their seats with `symbolon member replace`; for \
+                            more seats, run `symbolon key rotate KEY --roster NAMES`";
+
 /// One row of the table of conditions.
 #[derive(Debug)]
 pub struct Spec {
@@ -219,9 +222,11 @@ conditions! {
     /// One more failure stops a key.
     KeysAtThreshold = "keys_at_threshold", Risk, "KeysAtThreshold", "keys", KeyAtMargin "", HOLDERS_ADVICE;
     /// A key with seats has too few usable holders to encrypt.
-    KeysCannotWrite = "keys_cannot_write", Degraded, "KeysCannotWrite", "keys", ClusterWarning "cannot-write", HOLDERS_ADVICE;
+    KeysCannotWrite = "keys_cannot_write", Degraded, "KeysCannotWrite", "keys", ClusterWarning "cannot-write",
+        SEATS_ADVICE;
     /// One more failure stops a key with seats from encrypting.
-    KeysAtWriteMargin = "keys_at_write_margin", Risk, "Condition", "keys", ClusterWarning "write-margin", HOLDERS_ADVICE;
+    KeysAtWriteMargin = "keys_at_write_margin", Risk, "Condition", "keys", ClusterWarning "write-margin",
+        SEATS_ADVICE;
     /// The node cannot unseal one of its shares.
     SharesUnreadable = "shares_unreadable", Risk, "Condition", "shares", ClusterWarning "shares-unreadable",
         "check the disk and the slot file of NODE; `symbolon key refresh KEY` gives it a new share if enough other holders remain";

@@ -50,8 +50,8 @@ impl QuantumThreshold {
             Self::Holders(count) if (1..=highest).contains(&count) => Ok(count),
             Self::Holders(count) => {
                 let message = format!(
-                    "a version that is shared {threshold} of {nodes} cannot have a quantum threshold of {count}: name \
-                     more holders, or give a quantum threshold of at most {highest}"
+                    "a version that is shared {threshold} of {nodes} cannot have a quantum threshold of {count}: \
+                     change its holders or its threshold, or give a quantum threshold of at most {highest}"
                 );
                 Err(Refusal::new(ErrorCode::InvalidArgument, message))
             }

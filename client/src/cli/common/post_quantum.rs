@@ -124,7 +124,7 @@ pub(crate) fn check_post_quantum(purpose: KeyPurpose) -> Done {
         KeyPurpose::Sign => "for encryption add --purpose encrypt; signing keys have the suite ed25519-mldsa65",
         _ => "senders to an `agree` key use X25519; use a key with purpose `encrypt`",
     };
-    usage(format!("--post-quantum is for the purposes `encrypt` and `derive`, not `{purpose}`"), hint)
+    usage(format!("post-quantum versions are for the purposes `encrypt` and `derive`, not `{purpose}`"), hint)
 }
 
 /// What an attacker who breaks the curve can do to a cluster as a whole, and the way out.

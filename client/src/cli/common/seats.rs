@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 use symbolon_client::{Client, HoldersNeeded, QuantumThreshold, VerifiedKey};
+use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::internal::seats::SeatHistory;
 use symbolon_protocol::internal::strict::Strictness;
@@ -50,9 +51,7 @@ pub(crate) fn advise(out: &Out, key: &VerifiedKey, version: KeyVersion, asked: O
     let core = &certified.core;
     let holders = core.holders.len();
     if core.seats().is_some() {
-        if core.holders_needed().to_write == holders {
-            out.warn(&format!("all {holders} holders of key `{}` must be up to encrypt or derive", core.name));
-        }
+        warn_if_fragile(out, core);
         out.note(PREVIEW);
     } else if asked == Some(QuantumThreshold::Auto) {
         out.warn(&format!(
@@ -63,11 +62,19 @@ pub(crate) fn advise(out: &Out, key: &VerifiedKey, version: KeyVersion, asked: O
     }
 }
 
+/// Warns if a version with seats has no holder to spare for writing.
+pub(crate) fn warn_if_fragile(out: &Out, core: &CertificateCore) {
+    let holders = core.holders.len();
+    if core.holders_needed().to_write == holders {
+        out.warn(&format!("all {holders} holders of key `{}` must be up to encrypt or derive", core.name));
+    }
+}
+
 /// What is left of a version's quantum threshold, if it has lost a seat.
 pub(crate) fn loss(client: &Client, history: &SeatHistory) -> Option<String> {
     let lost = node_names(client, &Vec::from_iter(history.lost.iter().copied())).join(", ");
     let margin = u64::try_from(history.margin()).ok().filter(|margin| *margin > 0 && history.has_lost_seats())?;
-    Some(format!("with the seats of {lost}, an attacker who breaks the curve needs {}", counted(margin, "more holder")))
+    Some(format!("with the lost seats of {lost} and a broken curve, it needs only {}", counted(margin, "holder")))
 }
 
 /// [`HoldersNeeded`] in JSON.

@@ -13,7 +13,7 @@ use crate::cli::common::context::{Context, KEY_DEADLINE, named_nodes};
 use crate::cli::common::holders::{self, Degraded};
 use crate::cli::common::names::node_names;
 use crate::cli::common::out::{Done, Stop};
-use crate::cli::common::{self, parse};
+use crate::cli::common::{self, parse, seats};
 
 /// What both ways to move shares take.
 #[derive(Debug, clap::Args)]
@@ -186,7 +186,10 @@ async fn finish(
     context.out.line(&format!("key {key} version {version} has new shares: epoch {}", core.epoch))?;
     let holders = node_names(client, &core.roster).join(", ");
     match core.seats() {
-        Some(_) => context.out.line(&format!("held by {holders}"))?,
+        Some(_) => {
+            seats::warn_if_fragile(&context.out, core);
+            context.out.line(&format!("held by {holders}"))?;
+        }
         None => context.out.line(&format!("any {} of {holders}", core.threshold))?,
     }
     if !shares.stale.is_empty() {

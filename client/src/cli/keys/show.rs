@@ -149,9 +149,10 @@ fn print_key(
             None => out.line(&format!("  any {} of {holders}", version.threshold))?,
         }
         if let Some(needed) = key.holders_needed(version.number).filter(|_| purpose.maintains(version.state)) {
-            let outcome = seats::outcome(needed, client.trust().strictness()).into_iter();
+            let [attack, work] = seats::outcome(needed, client.trust().strictness());
+            let attack = Some(attack).filter(|_| !losses.exposed.contains_key(&version.number));
             let loss = history.and_then(|history| seats::loss(client, history));
-            outcome.chain(loss).try_for_each(|line| out.line(&format!("  {line}")))?;
+            [attack, loss, Some(work)].iter().flatten().try_for_each(|line| out.line(&format!("  {line}")))?;
         }
         if let Some(ms) = version.expires_ms {
             out.line(&format!("  expires {}", parse::rfc3339(ms)))?;

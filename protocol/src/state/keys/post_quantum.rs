@@ -45,11 +45,15 @@ pub(crate) fn require(tables: &mut Transaction<'_>, key: &KeyId) -> Result<(), R
 /// Makes a key post-quantum if the cluster's setting requires it, or if the key that it succeeds or accompanies is
 /// post-quantum.
 pub(super) fn inherit(tables: &mut Transaction<'_>, key: &KeyId, parent: Option<KeyId>) -> Result<(), Stop> {
-    let parent_requires = parent.map_or(Ok(false), |parent| is_required(tables, &parent))?;
-    if key.purpose().can_be_post_quantum() && (parent_requires || settings::is_enabled(tables, Setting::PostQuantum)?) {
+    if inherits(tables, key, parent)? {
         require(tables, key)?;
     }
     Ok(())
+}
+
+fn inherits(tables: &impl Tables, key: &KeyId, parent: Option<KeyId>) -> Result<bool, StoreFault> {
+    let parent_requires = parent.map_or(Ok(false), |parent| is_required(tables, &parent))?;
+    Ok(key.purpose().can_be_post_quantum() && (parent_requires || settings::is_enabled(tables, Setting::PostQuantum)?))
 }
 
 /// The tolerance of a key's current version; 0 if it has no seats.
@@ -101,7 +105,9 @@ impl SeatPlan {
         placement: &Placement,
         asked: Option<QuantumThreshold>,
     ) -> Result<Self, Stop> {
-        if !Rules::in_force(tables)?.has_seats || !is_required(tables, &key.id)? {
+        if !Rules::in_force(tables)?.has_seats
+            || !(is_required(tables, &key.id)? || inherits(tables, &key.id, key.parent)?)
+        {
             return Ok(Self::default());
         }
         let threshold = placement.plan.threshold;
@@ -118,7 +124,11 @@ impl SeatPlan {
         let of_key = |refusal: Refusal| Refusal::new(refusal.code, format!("key `{}`: {}", key.name, refusal.message));
         let seats = Seats::new(nodes, wanted.resolve(threshold, nodes).map_err(of_key)? - 1);
         if seats.is_some() && !placement.awaited.is_empty() {
-            let message = format!("key `{}` has seats, and is generated only while its whole roster is up", key.name);
+            let message = format!(
+                "a version of key `{}` with seats is generated only while its whole roster is up, also if it may be \
+                 degraded: wait for the nodes that are down, or name the others with --roster",
+                key.name
+            );
             return refuse(ErrorCode::RosterUnreachable, message);
         }
         Ok(Self { seats, chosen })
@@ -150,7 +160,9 @@ pub(super) fn plan_seats(
 pub fn can_keep_seats(tables: &impl Tables, key: &KeyRecord, current: &VersionRecord) -> Result<bool, StoreFault> {
     let plan = RosterPlan { roster: current.roster.clone(), spares: Vec::new(), threshold: current.threshold };
     match SeatPlan::new(tables, key, &Placement { plan, awaited: current.awaited().collect() }, None) {
-        Ok(_) => Ok(true),
+        Ok(SeatPlan { seats: None, .. }) => Ok(true),
+        // The seat of a node that has left stays empty until a resharing.
+        Ok(_) => records::members(tables).map(|members| current.roster.iter().all(|node| members.contains_key(node))),
         Err(Stop::Refused(_)) => Ok(false),
         Err(Stop::Fault(fault)) => Err(fault),
     }

@@ -11,6 +11,7 @@ use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::CertificateCore;
 use crate::format::v1::genesis::Member;
+use crate::model::lifecycle::KeyState;
 use crate::model::pieces::{Pieces, Placement};
 use crate::model::seats::{Occupants, Seats, Unseated};
 use crate::sharing::generate::Ceremony;
@@ -49,8 +50,10 @@ fn record(tables: &impl Tables, core: &CertificateCore) -> Result<Option<SeatRec
 
 /// The seats of a resharing that is about to begin.
 pub(super) struct Assignment {
-    row: Vec<u8>,
+    version: (KeyId, KeyVersion),
     record: SeatRecord,
+    /// The nodes with a seat that have none of its pieces: they have proved an erasure, or were never sent any.
+    without_pieces: BTreeSet<NodeId>,
 }
 
 impl Assignment {
@@ -65,7 +68,7 @@ impl Assignment {
         let refusal = |what: String, remedy: &str| {
             let message = format!(
                 "version {} of key `{name}` has seats, {what}: {remedy}, or make a version of another shape with \
-                 `symbolon key rotate {name}` and move the data to it",
+                 `symbolon key rotate {name} --roster NAMES` and move the data to it",
                 base.version
             );
             refuse(ErrorCode::InvalidArgument, message)
@@ -80,6 +83,9 @@ impl Assignment {
         if ceremony.roster.len() < least {
             return refusal(format!("and needs at least {least} holders"), "name more");
         }
+        let mut without_pieces = former_holders(tables, base)?;
+        without_pieces.extend(ceremony.roster.iter().filter(|node| !history.contains_key(node)));
+        without_pieces.retain(|node| !ceremony.holders.contains(node));
         match seats.at_resharing(&ceremony.roster, &history) {
             Ok(occupants) => history.extend(occupants),
             Err(Unseated::NoSeatLeft) => {
@@ -91,12 +97,14 @@ impl Assignment {
                 return refusal(what, "name a node that never held this version in place of either");
             }
         }
-        Ok(Some(Self { row: schema::seats(&base.key, base.version), record: SeatRecord { seats, history } }))
+        Ok(Some(Self { version: (base.key, base.version), record: SeatRecord { seats, history }, without_pieces }))
     }
 
     /// Records the seats. That must precede the dealing, since even an attempt that fails hands out pieces.
     pub(super) fn store(self, tables: &mut Transaction<'_>) {
-        tables.put(self.row, &self.record);
+        let (key, version) = self.version;
+        tables.put(schema::seats(&key, version), &self.record);
+        tables.put(schema::former_prf_holders(&key, version), &self.without_pieces);
     }
 }
 
@@ -139,10 +147,11 @@ impl SeatHistory {
         let Some(SeatRecord { seats, history }) = record(tables, core)? else { return Ok(None) };
         let mut lost = leaked_holders(&version.shares, &records::left(tables, version)?);
         // Even an attempt that leaves no share set behind may have sent a node its pieces.
-        let erased = former_holders(tables, core)?;
+        let without_pieces = former_holders(tables, core)?;
+        let may_have_pieces = |node| version.state != KeyState::Destroyed && !without_pieces.contains(node);
         for node in history.keys() {
             let has_left = tables.get(&schema::member(*node))?.is_none();
-            if has_left && (!erased.contains(node) || tables.get(&schema::lost_member(*node))?.is_some()) {
+            if has_left && (may_have_pieces(node) || tables.get(&schema::lost_member(*node))?.is_some()) {
                 lost.insert(*node);
             }
         }

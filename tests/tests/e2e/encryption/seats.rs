@@ -34,11 +34,13 @@ fn quantum_thresholds(sh: &Shell, key: &str) -> Value {
         .collect()
 }
 
-/// Waits until `status` gives `data` these margins for reading and writing, and `tokens` the latter.
-fn await_margins(sh: &Shell, reading: i64, writing: i64) -> Vec<String> {
-    let status = || sh.run("symbolon status -o json || true").json();
+/// Waits until `status` gives `data` these margins for reading and writing, and `tokens` the latter, and reports any
+/// condition that is named.
+fn await_margins(sh: &Shell, reading: i64, writing: i64, condition: Option<&str>) {
     wait_until("the margins", PATIENCE, || {
-        let status = status();
+        let status = sh.run("symbolon status -o json || true").json();
+        let is_reported =
+            |code| status["problems"].as_array().is_some_and(|all| all.iter().any(|one| one["condition"] == code));
         let key = |name| {
             status["keys"]
                 .as_array()
@@ -47,13 +49,8 @@ fn await_margins(sh: &Shell, reading: i64, writing: i64) -> Vec<String> {
                 .unwrap_or_default()
         };
         [&key("data")["margin"], &key("data")["write_margin"], &key("tokens")["margin"]] == [reading, writing, writing]
+            && condition.is_none_or(is_reported)
     });
-    status()["problems"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(|problem| problem["condition"].as_str().unwrap().to_owned())
-        .collect()
 }
 
 #[tokio::test]
@@ -70,17 +67,17 @@ async fn a_strict_cluster_of_five_writes_with_four_reads_with_three_and_keeps_se
         .prints("quantum_threshold = 2");
     sh.ok("symbolon report algorithms").prints("also needs several nodes");
     sh.run("symbolon decrypt file --context tenant=b").exits(6);
-    await_margins(&sh, 2, 1);
+    await_margins(&sh, 2, 1, None);
 
     cluster.stop(5);
     cluster.wait_ready();
-    assert!(await_margins(&sh, 1, 0).contains(&"keys_at_write_margin".to_owned()));
+    await_margins(&sh, 1, 0, Some("keys_at_write_margin"));
     sh.ok(&format!("symbolon key refresh data; {READ}; symbolon encrypt data plain --out more"));
     sh.fails(4, "whole roster", "symbolon key rotate data --allow-degraded --roster node1,node2,node3,node4,node5");
 
     cluster.stop(4);
     cluster.wait_ready();
-    assert!(await_margins(&sh, 0, -1).contains(&"keys_cannot_write".to_owned()));
+    await_margins(&sh, 0, -1, Some("keys_cannot_write"));
     sh.ok(&format!("{DECRYPT}; symbolon status")).prints("3 (4 to write)");
     sh.run("symbolon decrypt file --context tenant=b").exits(6).says("context");
     for command in ["encrypt data plain --out none", "derive tokens disk"] {
@@ -89,7 +86,7 @@ async fn a_strict_cluster_of_five_writes_with_four_reads_with_three_and_keeps_se
 
     cluster.rejoin(4);
     cluster.rejoin(5);
-    await_margins(&sh, 2, 1);
+    await_margins(&sh, 2, 1, None);
     cluster.stop(1);
     cluster.wait_ready();
     sh.ok(&format!("{READ}; symbolon encrypt data plain --out healed"));
@@ -127,7 +124,7 @@ async fn a_strict_cluster_of_five_writes_with_four_reads_with_three_and_keeps_se
 fn no_node_gets_a_second_seat_and_one_command_follows_a_loss() {
     let cluster = Cluster::start(5);
     let sh = Shell::new(cluster.cli());
-    create(&sh, "--quantum-threshold 2 --threshold 2 --roster node1,node2,node3");
+    create(&sh, "--quantum-threshold 2 --threshold 2 --roster node1,node2,node3 --rotate-every 90d");
     sh.ok("symbolon key create other --purpose encrypt --quantum-threshold 2 --threshold 2 --roster node1,node2,node3");
     sh.fails(2, "fix its threshold", "symbolon key reshare data --threshold 3");
     sh.fails(2, "at most 3 holders", "symbolon key reshare data --roster node1,node2,node3,node4");
@@ -145,14 +142,14 @@ fn no_node_gets_a_second_seat_and_one_command_follows_a_loss() {
     sh.ok("symbolon member remove node4 --lost --confirm node4")
         .says("needs fewer holders, even after a resharing: data, tokens.");
     assert_eq!(versions(&sh, "data")[0]["seats"]["margin"], 1);
-    sh.ok("symbolon key show data")
-        .prints("with the seats of node4, an attacker who breaks the curve needs 1 more holder");
+    sh.ok("symbolon key show data").prints("with the lost seats of node4 and a broken curve, it needs only 1 holder");
     let doctor = || sh.run("symbolon doctor 2>&1 || true").text();
-    assert!(
-        doctor().contains("keys `data`, `tokens`: a lost node had a seat") && doctor().contains("needs 1 more holder"),
-        "{}",
-        doctor()
-    );
+    let told =
+        ["keys `data`, `tokens`: a lost node had a seat", "needs 1 more holder", "automatic rotation has stopped"];
+    wait_until("the margin that is left", PATIENCE, || {
+        let report = doctor();
+        told.iter().all(|text| report.contains(text))
+    });
     sh.ok(DECRYPT);
 
     sh.ok("symbolon key rotate --all --exposed --dry-run").prints("2 pending");
@@ -241,7 +238,10 @@ fn a_restore_keeps_the_seats_or_merges_them_on_request() {
     sh.ok("symbolon restore apply *.handover").says("has 3 holders, and needs 4 to encrypt or derive");
     sh.ok(&format!("symbolon restore confirm --all; {DECRYPT}"));
     sh.run("symbolon key rotate --all --exposed").exits(4).prints("a quantum threshold of at most 1");
-    sh.ok("symbolon key rotate --all --exposed --quantum-threshold 1 || test $? = 4");
+    sh.run("symbolon key rotate --all --exposed --quantum-threshold 2 --dry-run").exits(4).prints("2 failed");
+    let moved = sh.ok("symbolon key rotate --all --exposed --quantum-threshold auto -o json").json();
+    assert_eq!([&moved["done"], &moved["secrets"]["done"]], [2, 1]);
+    sh.ok("symbolon encrypt data plain --out again; symbolon derive tokens disk");
     assert_eq!(quantum_thresholds(&sh, "data"), json!([2, 1]));
 }
 

@@ -127,7 +127,10 @@ fn step(key: &KeyView, before_ms: u64) -> Option<Step> {
 impl Settings {
     /// As [`step`]. Only [`Goal::Newer`] goes by the age of versions.
     async fn step(self, client: &Client, key: &VerifiedKey) -> Result<Option<Step>, Error> {
-        let unless = |is_done: bool| step(&key.view, if is_done { 0 } else { u64::MAX });
+        let unless = |is_done: bool| match step(&key.view, if is_done { 0 } else { u64::MAX })? {
+            Step::Pending => Some(self.obstacle(key).map_or(Step::Pending, Step::Failed)),
+            other => Some(other),
+        };
         if self.goal == Goal::Unexposed {
             let weakened = post_quantum::weakened_versions(client, key).await?;
             let is_done = key.view.current.is_some_and(|current| !weakened.contains(&current));
@@ -146,6 +149,12 @@ impl Settings {
             .current
             .is_some_and(|current| resistant.contains(&current) && self.has_quantum_threshold(key, current));
         Ok(unless(is_done).filter(|_| key.purpose().can_be_post_quantum()))
+    }
+
+    /// Why a key's shape cannot have the quantum threshold that is asked for.
+    fn obstacle(self, key: &VerifiedKey) -> Option<String> {
+        let core = &key.any_current()?.core;
+        Some(self.options.quantum_threshold?.resolve(core.threshold, core.roster.len()).err()?.message)
     }
 
     /// Whether a version has the quantum threshold that is asked for, if any is.
@@ -293,7 +302,9 @@ async fn rotate(context: &Context, client: &Client, name: &Name, settings: Setti
     advice::warn_left_behind(context, &key, (&created.key, created.version));
     earlier::warn_of_rotated_authority(context, client, &key).await;
     seats::advise(&context.out, &created.key, created.version, settings.options.quantum_threshold);
-    advice::next_step(&key, &created).iter().for_each(|advice| context.out.note(advice));
+    if settings.goal != Goal::Unexposed {
+        advice::next_step(&key, &created).iter().for_each(|advice| context.out.note(advice));
+    }
     if let Some(version) = created.key.view.version(created.version) {
         holders::warn_of(&context.out, client, name, version);
     }

@@ -129,6 +129,7 @@ impl Version {
 }
 
 /// What each holder does.
+#[derive(Clone)]
 struct Mix {
     honest: Vec<usize>,
     liars: Vec<usize>,
@@ -143,9 +144,10 @@ impl Mix {
             let with = |role| {
                 Vec::from_iter((0..count).filter(|at| number / 3_usize.pow((*at).into()) % 3 == role).map(usize::from))
             };
-            Self { honest: with(0), liars: with(1), lie: 1 + number % 2 }
+            Self { honest: with(0), liars: with(1), lie: 1 }
         });
-        mixes.filter(move |mix| mix.liars.len() < threshold)
+        let with_each_lie = |mix: Self| [Self { lie: 2, ..mix.clone() }, mix];
+        mixes.filter(move |mix| mix.liars.len() < threshold).flat_map(with_each_lie)
     }
 
     /// The liars answer first.
