@@ -76,7 +76,7 @@ pub mod envelope {
 
 /// The seats of key versions.
 pub mod seats {
-    pub use crate::model::seats::TooFewSeats;
+    pub use crate::model::seats::{HAS_THRESHOLD, TooFewSeats};
     pub use crate::sharing::escrow::dealing::dealers_needed;
     pub use crate::state::keys::post_quantum::can_keep_seats;
     pub use crate::state::shares::seats::SeatHistory;

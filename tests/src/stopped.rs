@@ -65,6 +65,19 @@ pub fn share(config: &Path, core: &CertificateCore) -> Option<ShareSecret> {
     unseal(&FileVault::new(slots).expect("a vault"), &row, &record?).ok()
 }
 
+/// Every share of a stopped node that opens, of any key and epoch.
+///
+/// # Panics
+/// As [`share`].
+#[must_use]
+pub fn shares(config: &Path) -> Vec<ShareSecret> {
+    let Stopped { store, slots, .. } = Stopped::open(config);
+    let records = store.scan(Column::Private, private::SHARES, b"", usize::MAX).expect("a readable store");
+    close(store);
+    let vault = FileVault::new(slots).expect("a vault");
+    records.iter().filter_map(|(row, record)| unseal(&vault, row, record).ok()).collect()
+}
+
 /// The rows of a stopped node that are not replicated.
 ///
 /// # Panics

@@ -12,6 +12,7 @@ use symbolon_protocol::evaluate::{
 };
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, Name, NodeId, RequestId};
 use symbolon_protocol::internal::envelope::{Decryption, Enclosed, Proved, Recipient, needs_envelope};
+use symbolon_protocol::internal::seats::HAS_THRESHOLD;
 use symbolon_protocol::internal::strict::{OwnSignature, Vouchers};
 use symbolon_protocol::payload;
 use symbolon_protocol::request::{EvaluateCommand, MessageDigest, SignedRequest, VersionSelector};
@@ -139,9 +140,17 @@ impl Client {
         match (evaluated, lock(&doubtful).take()) {
             // No coordinator did better, so the ciphertexts that stay shut are taken to be false.
             (Err(refusal), Some((fallback, _))) if refusal.details.contains_key(UNCONFIRMED) => Ok(fallback),
-            (evaluated, _) => evaluated.map_err(|refusal| Error::from(refusal).of_request(request.0)),
+            (evaluated, _) => evaluated.map_err(|refusal| explain_shortfall(refusal.into()).of_request(request.0)),
         }
     }
+}
+
+/// Says that a key with seats is not lost, if it lacks only the holders that confirm a result.
+fn explain_shortfall(error: Error) -> Error {
+    if !error.details().contains_key(HAS_THRESHOLD) {
+        return error;
+    }
+    error.with_hint("the key is not lost: bring a holder back, or replace it with `symbolon member replace --lost`")
 }
 
 /// Right after a resharing, the new holders answer before their certificate is complete.

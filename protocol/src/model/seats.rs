@@ -15,6 +15,10 @@ use crate::model::purpose::KeyPurpose;
 /// The most pieces of one version.
 pub(crate) const PIECES: usize = 64;
 
+/// The detail of a `below_threshold` refusal that says that a threshold of holders is up, although too few to confirm
+/// a value.
+pub const HAS_THRESHOLD: &str = "has_threshold";
+
 /// The seat of each node. Seats are numbered from 0.
 pub(crate) type Occupants = BTreeMap<NodeId, u8>;
 

@@ -46,3 +46,18 @@ def test_a_transit_key_and_its_mac_companion_stay_together(tmp_path):
         after = key.write(b"3")
         assert [record.read(record.stored) for record in (before, after)] == [b"1", b"3"]
         assert [protection(world, name)[-1] for name in key.names()] == [True, True]
+
+
+def test_every_api_works_under_a_quantum_threshold(tmp_path):
+    with World(tmp_path, service=False) as world:
+        model = Model(world, random.Random(0))
+        for key in [model.create(front=front, for_macs=for_macs) for front in FRONTS for for_macs in (False, True)]:
+            before = key.write(b"1")
+            world.cli("key", "rotate", key.names()[0], "--quantum-threshold", "2")
+            if not (isinstance(key, Aws) and key.for_macs):
+                key.rotate()
+            after = key.write(b"3")
+            assert [record.read(record.stored) for record in (before, after)] == [b"1", b"3"], key
+            for name in key.names():
+                newest = world.json("key", "show", name)["versions"][-1]
+                assert newest["holders_needed"]["to_attack_without_curve"] == 2, name

@@ -1,5 +1,7 @@
 //! Quantum thresholds as people choose and read them: by the holders that an attack needs, and those that work needs.
 
+use std::sync::Once;
+
 use serde::Serialize;
 use symbolon_client::{Client, HoldersNeeded, QuantumThreshold, VerifiedKey};
 use symbolon_protocol::certificate::CertificateCore;
@@ -11,6 +13,8 @@ use super::names::{counted, node_names};
 use super::out::Out;
 
 const PREVIEW: &str = "seats are a preview: their construction has had no outside review";
+/// One command may make many versions.
+static PREVIEW_NOTED: Once = Once::new();
 
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub(crate) struct QuantumOptions {
@@ -45,18 +49,18 @@ pub(crate) fn outcome(needed: HoldersNeeded, strictness: Strictness) -> [String;
     ]
 }
 
-/// Says what the quantum threshold of a new version costs, and if the one that was asked for gains nothing.
+/// Says what the seats of a new version cost, or that the automatic quantum threshold gains it nothing.
 pub(crate) fn advise(out: &Out, key: &VerifiedKey, version: KeyVersion, asked: Option<QuantumThreshold>) {
     let Some(certified) = key.any_certified(version) else { return };
     let core = &certified.core;
     let holders = core.holders.len();
     if core.seats().is_some() {
         warn_if_fragile(out, core);
-        out.note(PREVIEW);
-    } else if asked == Some(QuantumThreshold::Auto) {
+        PREVIEW_NOTED.call_once(|| out.note(PREVIEW));
+    } else if asked == Some(QuantumThreshold::Auto) && core.is_post_quantum() {
         out.warn(&format!(
-            "key `{}` is shared {} of {holders}, which leaves its quantum threshold at 1: use five holders, or four \
-             with --threshold 2",
+            "key `{}` is shared {} of {holders}, which leaves its quantum threshold at 1: 3 of 5 and 2 of 4 \
+             have 2",
             core.name, core.threshold
         ));
     }

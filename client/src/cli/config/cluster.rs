@@ -188,11 +188,10 @@ impl Cluster {
         let section = |key: &KeyConfiguration| {
             // For the same reason, an imported key has no size here.
             let bits = self.rsa_bits.get(&key.name).copied().filter(|_| key.id.origin() == KeyOrigin::Generated);
-            let needed = self
-                .holders_needed
-                .get(&key.name)
-                .and_then(|needed| i64::try_from(needed.to_attack_without_curve).ok());
-            let quantum_threshold = needed.filter(|count| *count > 1).map(file::QuantumThreshold::Number);
+            // A 1 is left out. Nobody may have chosen it, and in a file it would keep later versions from getting more.
+            let count =
+                self.holders_needed.get(&key.name).and_then(|needed| needed.to_attack_without_curve.try_into().ok());
+            let quantum_threshold = count.filter(|count| *count > 1).map(file::QuantumThreshold::Number);
             (key.name.to_string(), file::Key { bits, quantum_threshold, ..key_section(key) })
         };
         let no_defaults =

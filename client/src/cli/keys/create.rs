@@ -5,6 +5,7 @@ use std::io::{IsTerminal as _, stderr};
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
+use symbolon_client::QuantumThreshold;
 use symbolon_client::{
     Client, CreateOptions, Created, Enforcement, Error, KeyClass, KeyKind, KeyPolicy, KeyPurpose, KeySuite, Name,
     NewKey, PlanOptions, VerifiedKey, now_ms,
@@ -142,7 +143,10 @@ pub(super) async fn create(
     let started = Instant::now();
     let created = watched(context, &client, (&name, suite), client.create_key_with(&name, kind, key, options)).await?;
     print_finished(context, &client, &Finished::from(&created), started)?;
-    seats::advise(&context.out, &created.key, created.version, options.quantum_threshold);
+    // On three nodes no other shape does better, so the default needs no warning there.
+    let is_automatic = client.trust().strictness().is_strict() && client.members().members.len() > 3;
+    let asked = options.quantum_threshold.or(is_automatic.then_some(QuantumThreshold::Auto));
+    seats::advise(&context.out, &created.key, created.version, asked);
     if is_undecided {
         context.out.note(&match coverage::of_key(&client, &name).await.is_some_and(|key| key.included) {
             true => format!("key `{name}` is included in backups"),

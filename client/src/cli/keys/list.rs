@@ -1,6 +1,7 @@
 //! `symbolon key list`.
 
 use symbolon_client::{KeyClass, KeyPurpose, Name, VerifiedKey};
+use symbolon_protocol::state::view::VersionView;
 
 use super::json;
 use crate::cli::common::context::{Context, DEADLINE};
@@ -45,7 +46,7 @@ pub(super) async fn list(context: &Context, List { tags, class, purpose, after, 
             view.name.to_string(),
             version.number.to_string(),
             version.state.to_string(),
-            format!("{} of {}", version.threshold, version.roster.len()),
+            needed(key, version),
             version.expires_ms.map_or_else(|| "-".to_owned(), parse::rfc3339),
             key.purpose().to_string(),
             view.policy.class.map_or("-", KeyClass::name).to_owned(),
@@ -53,4 +54,16 @@ pub(super) async fn list(context: &Context, List { tags, class, purpose, after, 
         ])
     });
     context.out.table(&["KEY", "VERSION", "STATE", "NEEDED", "EXPIRES", "PURPOSE", "CLASS", "TAGS"], rows.collect())
+}
+
+/// The holders that a version needs, and those that it needs to write if they are more.
+fn needed(key: &VerifiedKey, version: &VersionView) -> String {
+    let holders = version.roster.len();
+    match key.holders_needed(version.number).filter(|needed| needed.to_write > needed.to_attack) {
+        Some(needed) if needed.to_read < needed.to_write => {
+            format!("{} of {holders} ({} to write)", needed.to_read, needed.to_write)
+        }
+        Some(needed) => format!("{} of {holders}", needed.to_read),
+        None => format!("{} of {holders}", version.threshold),
+    }
 }

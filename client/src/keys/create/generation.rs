@@ -256,7 +256,8 @@ impl Client {
     ) -> Result<Created, Error> {
         let CreateOptions { deletion: rules, no_backup, parent, post_quantum, quantum_threshold, .. } = options;
         let started = Instant::now();
-        let may_degrade = key.ceremony.is_none() && !options.allow_degraded;
+        let has_seats = self.gives_seats(kind.purpose(), &key.plan, quantum_threshold);
+        let may_degrade = key.ceremony.is_none() && !options.allow_degraded && !has_seats;
         let action = key.into_action(name);
         let command = if let Some(quantum_threshold) = quantum_threshold {
             KeyCommand::CreateWithSeats { purpose: kind.purpose(), quantum_threshold, rules, no_backup, parent, action }
@@ -285,6 +286,13 @@ impl Client {
         self.key_cache().remove(name);
         let created = self.generated(name, committed, id, started).await;
         created.map(|(key, version)| Created { key, version, request_id: id, enforcement: None })
+    }
+
+    /// Whether a version gets seats by request or by the cluster's default, and so is never generated degraded.
+    fn gives_seats(&self, purpose: KeyPurpose, plan: &RosterPlan, asked: Option<QuantumThreshold>) -> bool {
+        let wanted = asked.or(self.trust().is_strict().then_some(QuantumThreshold::Auto));
+        let count = wanted.and_then(|wanted| wanted.resolve(plan.threshold, plan.roster.len()).ok());
+        purpose.can_be_post_quantum() && count > Some(1)
     }
 
     /// Signs a request that creates a key, and returns it with that key's id.
@@ -333,6 +341,9 @@ impl Client {
         let name = &shown.view.name;
         deletion::check_rotatable(&shown.view)?;
         let key = Trust::certified_id(shown)?;
+        let keeps_seats = options.quantum_threshold.is_none()
+            && shown.any_current().is_some_and(|current| current.core.seats().is_some());
+        let has_seats = keeps_seats || self.gives_seats(shown.purpose(), &plan, options.quantum_threshold);
         let action = Action::RotateKey { plan, expires_ms: options.expires_ms };
         let command: Command = match options.quantum_threshold {
             Some(quantum_threshold) => KeyCommand::RotateWithSeats { quantum_threshold, action }.into(),
@@ -342,7 +353,8 @@ impl Client {
         let prepared = self.prepare_for(command, key, VersionSelector::Active)?;
         let id = prepared.id;
         let committed = self.commit_version(prepared, key, name).await;
-        let mut committed = if options.allow_degraded { committed? } else { committed.map_err(suggest_degraded)? };
+        let mut committed =
+            if options.allow_degraded || has_seats { committed? } else { committed.map_err(suggest_degraded)? };
         self.key_cache().remove(name);
         let enforcement = committed.enforcement.take();
         // One node could pass a staged version off as active. A majority's answer also retires the old version in this process.

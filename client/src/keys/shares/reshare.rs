@@ -115,7 +115,13 @@ impl Client {
         let holders = self.holders_now(key, shown).await?;
         let absent = self.absent(absent, &holders.roster).await?;
         let plan = RosterPlan { roster: holders.roster, spares: Vec::new(), threshold: holders.threshold };
-        self.check_parties(key, shown.number, &plan, &absent).map_err(|refusal| suggest_degraded(refusal.into()))?;
+        let has_seats = key.any_certified(shown.number).is_some_and(|certified| certified.core.seats().is_some());
+        let checked = self.check_parties(key, shown.number, &plan, &absent).map_err(Error::from);
+        if has_seats {
+            checked?
+        } else {
+            checked.map_err(suggest_degraded)?
+        }
         self.begin(key, version, Action::RefreshKey { absent: absent.clone() }, absent).await
     }
 

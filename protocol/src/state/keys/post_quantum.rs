@@ -124,11 +124,11 @@ impl SeatPlan {
         let of_key = |refusal: Refusal| Refusal::new(refusal.code, format!("key `{}`: {}", key.name, refusal.message));
         let seats = Seats::new(nodes, wanted.resolve(threshold, nodes).map_err(of_key)? - 1);
         if seats.is_some() && !placement.awaited.is_empty() {
-            let message = format!(
-                "a version of key `{}` with seats is generated only while its whole roster is up, also if it may be \
-                 degraded: wait for the nodes that are down, or name the others with --roster",
-                key.name
-            );
+            let members = records::members(tables)?;
+            let absent =
+                Vec::from_iter(placement.awaited.iter().map(|node| seats::name_of(&members, *node))).join(", ");
+            let message =
+                format!("a version of key `{}` with seats needs its whole roster, and lacks {absent}", key.name);
             return refuse(ErrorCode::RosterUnreachable, message);
         }
         Ok(Self { seats, chosen })
@@ -194,7 +194,7 @@ pub(crate) fn check_generated(tables: &impl Tables, core: &CertificateCore) -> R
     Ok(())
 }
 
-pub(crate) fn former_holders(tables: &impl Tables, core: &CertificateCore) -> Result<BTreeSet<NodeId>, StoreFault> {
+fn former_holders(tables: &impl Tables, core: &CertificateCore) -> Result<BTreeSet<NodeId>, StoreFault> {
     Ok(read(tables, &schema::former_prf_holders(&core.key, core.version))?.unwrap_or_default())
 }
 

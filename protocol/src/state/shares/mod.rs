@@ -179,6 +179,7 @@ pub(crate) fn record_erasure(
     }
     if is_new {
         keys::post_quantum::note_erasure(tables, &version, *node)?;
+        seats::note_erasure(tables, &version, *node, *below)?;
     }
     let current = version.core().map(|core| core.epoch);
     version.shares.retain(|set| Some(set.epoch) == current || !set.owing().is_empty());

@@ -6,16 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::share_records::leaked_holders;
 use crate::base::error::ErrorCode;
-use crate::base::id::{KeyId, KeyVersion, NodeId};
+use crate::base::id::{Epoch, KeyId, KeyVersion, NodeId};
 use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::CertificateCore;
 use crate::format::v1::genesis::Member;
-use crate::model::lifecycle::KeyState;
 use crate::model::pieces::{Pieces, Placement};
 use crate::model::seats::{Occupants, Seats, Unseated};
 use crate::sharing::generate::Ceremony;
-use crate::state::keys::post_quantum::former_holders;
 use crate::state::records::{self, VersionRecord};
 use crate::state::{Stop, refuse};
 
@@ -25,12 +23,21 @@ struct SeatRecord {
     seats: Seats,
     /// The seat of each node in the roster of any resharing or of its base, whether the resharing committed or not.
     history: Occupants,
+    /// The last epoch in which a resharing may have sent each node pieces, until it proves that it has erased them.
+    /// Share sets do not tell, since an attempt that ends early leaves none.
+    unerased: BTreeMap<NodeId, Epoch>,
 }
-crate::wire_struct!(SeatRecord { seats, history });
+crate::wire_struct!(SeatRecord { seats, history, unerased });
+
+impl SeatRecord {
+    const fn new(seats: Seats) -> Self {
+        Self { seats, history: Occupants::new(), unerased: BTreeMap::new() }
+    }
+}
 
 /// Records that a pending version is to be generated with these seats.
 pub(crate) fn reserve(tables: &mut Transaction<'_>, key: &KeyId, version: KeyVersion, seats: Seats) {
-    tables.put(schema::seats(key, version), &SeatRecord { seats, history: Occupants::new() });
+    tables.put(schema::seats(key, version), &SeatRecord::new(seats));
 }
 
 /// The seats that a key generation is to produce.
@@ -43,17 +50,30 @@ fn record(tables: &impl Tables, core: &CertificateCore) -> Result<Option<SeatRec
     let pieces = core.pieces();
     let Some((seats, occupants)) = pieces.seated() else { return Ok(None) };
     let stored = read::<SeatRecord>(tables, &schema::seats(&core.key, core.version))?;
-    let mut history = stored.map(|record| record.history).unwrap_or_default();
-    history.extend(occupants);
-    Ok(Some(SeatRecord { seats, history }))
+    let mut record = stored.unwrap_or(SeatRecord::new(seats));
+    record.history.extend(occupants);
+    Ok(Some(record))
+}
+
+/// Takes a node's proof that it has erased its shares of the epochs before `below`, and the pieces in them.
+pub(super) fn note_erasure(
+    tables: &mut Transaction<'_>,
+    version: &VersionRecord,
+    node: NodeId,
+    below: Epoch,
+) -> Result<(), StoreFault> {
+    let Some(core) = version.core() else { return Ok(()) };
+    if let Some(mut record) = record(tables, core)? {
+        record.unerased.retain(|holder, epoch| *holder != node || *epoch >= below);
+        tables.put(schema::seats(&core.key, core.version), &record);
+    }
+    Ok(())
 }
 
 /// The seats of a resharing that is about to begin.
 pub(super) struct Assignment {
     version: (KeyId, KeyVersion),
     record: SeatRecord,
-    /// The nodes with a seat that have none of its pieces: they have proved an erasure, or were never sent any.
-    without_pieces: BTreeSet<NodeId>,
 }
 
 impl Assignment {
@@ -63,7 +83,7 @@ impl Assignment {
         base: &CertificateCore,
         ceremony: &Ceremony,
     ) -> Result<Option<Self>, Stop> {
-        let Some(SeatRecord { seats, mut history }) = record(tables, base)? else { return Ok(None) };
+        let Some(SeatRecord { seats, mut history, mut unerased }) = record(tables, base)? else { return Ok(None) };
         let name = &base.name;
         let refusal = |what: String, remedy: &str| {
             let message = format!(
@@ -83,9 +103,7 @@ impl Assignment {
         if ceremony.roster.len() < least {
             return refusal(format!("and needs at least {least} holders"), "name more");
         }
-        let mut without_pieces = former_holders(tables, base)?;
-        without_pieces.extend(ceremony.roster.iter().filter(|node| !history.contains_key(node)));
-        without_pieces.retain(|node| !ceremony.holders.contains(node));
+        unerased.extend(ceremony.holders.iter().map(|node| (*node, ceremony.epoch)));
         match seats.at_resharing(&ceremony.roster, &history) {
             Ok(occupants) => history.extend(occupants),
             Err(Unseated::NoSeatLeft) => {
@@ -97,18 +115,17 @@ impl Assignment {
                 return refusal(what, "name a node that never held this version in place of either");
             }
         }
-        Ok(Some(Self { version: (base.key, base.version), record: SeatRecord { seats, history }, without_pieces }))
+        Ok(Some(Self { version: (base.key, base.version), record: SeatRecord { seats, history, unerased } }))
     }
 
     /// Records the seats. That must precede the dealing, since even an attempt that fails hands out pieces.
     pub(super) fn store(self, tables: &mut Transaction<'_>) {
         let (key, version) = self.version;
         tables.put(schema::seats(&key, version), &self.record);
-        tables.put(schema::former_prf_holders(&key, version), &self.without_pieces);
     }
 }
 
-fn name_of(members: &BTreeMap<NodeId, Member>, node: NodeId) -> String {
+pub(crate) fn name_of(members: &BTreeMap<NodeId, Member>, node: NodeId) -> String {
     members.get(&node).map_or_else(|| format!("node {node}"), |member| member.name.to_string())
 }
 
@@ -144,14 +161,12 @@ impl SeatHistory {
     /// [`StoreFault`] when the tables cannot be read.
     pub fn of(tables: &impl Tables, version: &VersionRecord) -> Result<Option<Self>, StoreFault> {
         let Some(core) = version.core() else { return Ok(None) };
-        let Some(SeatRecord { seats, history }) = record(tables, core)? else { return Ok(None) };
+        let Some(SeatRecord { seats, history, unerased }) = record(tables, core)? else { return Ok(None) };
         let mut lost = leaked_holders(&version.shares, &records::left(tables, version)?);
-        // Even an attempt that leaves no share set behind may have sent a node its pieces.
-        let without_pieces = former_holders(tables, core)?;
-        let may_have_pieces = |node| version.state != KeyState::Destroyed && !without_pieces.contains(node);
+
         for node in history.keys() {
             let has_left = tables.get(&schema::member(*node))?.is_none();
-            if has_left && (may_have_pieces(node) || tables.get(&schema::lost_member(*node))?.is_some()) {
+            if has_left && (unerased.contains_key(node) || tables.get(&schema::lost_member(*node))?.is_some()) {
                 lost.insert(*node);
             }
         }
@@ -186,4 +201,37 @@ pub(crate) fn histories(tables: &impl Tables, key: &KeyId) -> Result<BTreeMap<Ke
         histories.extend(SeatHistory::of(tables, &version)?.map(|history| (version.number, history)));
     }
     Ok(histories)
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use super::*;
+    use crate::crypto::group::Ed25519;
+    use crate::crypto::group::testing::{generation, nodes};
+    use crate::model::pieces::Seating;
+    use crate::model::purpose::KeyPurpose;
+    use crate::schemes::evaluate::tests::Cluster;
+    use crate::testing::node;
+
+    #[test]
+    fn only_a_proof_beyond_the_last_attempt_clears_a_node_that_has_left() {
+        let mut cluster = Cluster::new();
+        let key = cluster.create("data", KeyPurpose::Encrypt);
+        let stored: &dyn Tables = &cluster.world.tables;
+        let mut tables = Transaction::new(&stored);
+        let mut version = records::versions(&tables, &key).unwrap().remove(0);
+        let core = &mut version.certificate.as_mut().unwrap().core;
+        let placement = Placement::Seated(Seats::new(3, 1).unwrap(), Seats::at_generation(&core.roster));
+        *core = core.clone().with_pieces(Pieces::Many(Seating { placement, hashes: vec![[0; 32]; 3] }));
+
+        // Node 9 is no member any more, and the attempt has left no share set.
+        let attempt = Ceremony { epoch: Epoch::new(5).unwrap(), ..generation::<Ed25519>(nodes(&[9, 2, 3]), 2) };
+        Assignment::plan(&tables, core, &attempt).ok().flatten().unwrap().store(&mut tables);
+        let margins = [5, 6].map(|below| {
+            note_erasure(&mut tables, &version, node(9), Epoch::new(below).unwrap()).unwrap();
+            SeatHistory::of(&tables, &version).unwrap().unwrap().margin()
+        });
+        assert_eq!(margins, [1, 2]);
+    }
 }

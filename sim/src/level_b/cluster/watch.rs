@@ -8,6 +8,7 @@ use futures::FutureExt as _;
 use symbolon_node::core::boots::PeerBoots;
 use symbolon_node::core::shares::unseal;
 use symbolon_node::store::{Column, Store as _};
+use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::generate::ShareSecret;
 use symbolon_protocol::history;
 use symbolon_protocol::id::{Digest, Epoch, KeyId, NodeId};
@@ -129,6 +130,12 @@ impl Cluster {
     pub(crate) fn prf_keys_on(&self, on: NodeId, key: &KeyId) -> Result<Vec<[u8; 32]>, String> {
         let prefix = [private::SHARES, key.as_bytes()].concat();
         Ok(self.unsealed_on(on, &prefix)?.iter().flat_map(prf_keys_in).collect())
+    }
+
+    /// A running node's share of an epoch.
+    pub(crate) fn share_on(&self, on: NodeId, core: &CertificateCore) -> Result<ShareSecret, String> {
+        let row = private::share(&core.key, core.version, core.epoch);
+        self.unsealed_on(on, &row)?.pop().ok_or_else(|| format!("node {on} has no share of epoch {}", core.epoch))
     }
 
     fn unsealed(&self) -> Result<Vec<ShareSecret>, String> {

@@ -26,6 +26,8 @@ pub(crate) const PRF_SEALED: &str = "prf-key-sealed";
 pub(crate) const NOT_STRIPPED: &str = "prf-key-not-stripped";
 /// No node ever has the PRF keys of two seats of a version.
 pub(crate) const ONE_SEAT: &str = "one-seat";
+/// With every share on the curve, the keys of f seats open nothing, and those of f+1 do.
+pub(crate) const QUANTUM_THRESHOLD: &str = "quantum-threshold";
 /// No honest holder acknowledges a false dealing.
 pub(crate) const DEALING_REJECTED: &str = "false-dealing-rejected";
 /// A staged version encrypts nothing until its backup is complete.

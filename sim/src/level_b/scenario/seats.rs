@@ -2,17 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use symbolon_protocol::evaluate::{Ciphertext, Operation, Request, logged_context};
 use symbolon_protocol::id::{KeyId, KeyVersion, NodeId};
+use symbolon_protocol::internal::envelope::{Opened, Proved, Recipient, forge_reply};
 use symbolon_protocol::request::{Action, KeyCommand, QuantumThreshold, VersionSelector};
+use symbolon_protocol::sign::HolderShare;
 
-use super::archive::{Archive, DataWorld, KEY_NAMES};
+use super::archive::{Archive, DataWorld, KEY_NAMES, tenant};
 use super::keys::numbered_version_on;
 use super::post_quantum::endure;
 use super::world::World;
 use crate::level_b::byzantine::ENVELOPE_LIES;
 use crate::level_b::client::plan;
 use crate::level_b::cluster::Shape;
-use crate::level_b::evaluation::checks::{Bug, ONE_SEAT};
+use crate::level_b::environment::SharedRng;
+use crate::level_b::evaluation::checks::{Bug, ONE_SEAT, QUANTUM_THRESHOLD};
 
 const THRESHOLD: usize = 3;
 const SEATS: usize = 5;
@@ -29,14 +33,20 @@ pub(super) async fn play(seed: u64, bug: Option<Bug>) -> Result<String, String> 
     give_seats(&world, archive.derive, &roster).await?;
     let version = give_seats(&world, archive.encrypt, &roster).await?;
     archive.add_ciphertext(world.admin()).await?;
+    let recorded = world.admin().encrypt(archive.encrypt, b"recorded", &tenant("a"), 0).await?;
 
     let mut moving = Moving { world: &world, key: archive.encrypt, version, seen: BTreeMap::new() };
     moving.check()?;
     for _ in 0..MOVES {
-        moving.replace_one().await?;
+        moving.change_roster().await?;
     }
+    moving.attack(&recorded)?;
     archive.check(world.admin()).await?;
 
+    // A liar counts as absent, so writing needs every seat filled.
+    while moving.roster()?.len() < SEATS {
+        moving.change_roster().await?;
+    }
     let liar = [chance.pick(&moving.roster()?)?];
     for lie in chance.shuffled(&ENVELOPE_LIES) {
         endure(&world, &mut archive, &liar, lie).await.map_err(|why| format!("{lie:?}: {why}"))?;
@@ -73,13 +83,16 @@ impl Moving<'_> {
         Ok(numbered_version_on(cluster, cluster.leader()?, &self.key, self.version)?.roster)
     }
 
-    /// Asks to replace a random holder with a random other node, which may crash at once.
-    async fn replace_one(&mut self) -> Result<(), String> {
+    /// Asks to drain a random holder, or to give its seat or an empty one to a random other node, which may crash at once.
+    async fn change_roster(&mut self) -> Result<(), String> {
         let World { cluster, chance, .. } = self.world;
         let mut roster = chance.shuffled(&self.roster()?);
         let newcomer = self.world.any_except(&roster)?;
-        roster.pop();
-        roster.push(newcomer);
+        let is_full = roster.len() == SEATS;
+        roster.truncate(SEATS - 1);
+        if !is_full || chance.pick(&[true, true, false])? {
+            roster.push(newcomer);
+        }
         let on = self.world.any_except(&[newcomer])?;
         let version = (self.key, self.version);
         let action = Action::ReshareKey { plan: plan(roster.clone(), THRESHOLD)?, absent: Vec::new() };
@@ -105,6 +118,64 @@ impl Moving<'_> {
         let [name, ..] = KEY_NAMES;
         self.world.certify_all(name).await?;
         self.check()
+    }
+
+    /// Tries to open a ciphertext with all that each machine has ever stored, and then with that of two.
+    fn attack(&self, ciphertext: &Ciphertext) -> Result<(), String> {
+        for (machine, keys) in &self.seen {
+            if self.opens(ciphertext, keys)? {
+                return Err(format!("{QUANTUM_THRESHOLD}: the keys of node {machine} open a ciphertext"));
+            }
+        }
+        let holders = self.roster()?.into_iter().take(2);
+        let pooled = holders.filter_map(|holder| self.seen.get(&holder)).flatten().copied().collect();
+        self.opens(ciphertext, &pooled)?
+            .then_some(())
+            .ok_or_else(|| format!("{QUANTUM_THRESHOLD}: two seats open nothing"))
+    }
+
+    /// Plays every holder with its share on the curve, and with zeros for the PRF keys that are not `stolen`.
+    fn opens(&self, ciphertext: &Ciphertext, stolen: &BTreeSet<[u8; 32]>) -> Result<bool, String> {
+        let World { cluster, client, chance, .. } = self.world;
+        let record = numbered_version_on(cluster, cluster.leader()?, &self.key, self.version)?;
+        let core = record.core().ok_or("the version has no shares")?;
+        let rng = &mut SharedRng::new(chance.bytes());
+        let recipient = Recipient::generate(&client.identity, &core.cluster, rng);
+        let session = recipient
+            .session(Operation::Decrypt, vec![ciphertext.header.item(tenant("a"))])
+            .map_err(|e| e.to_string())?;
+        let items = session.messages();
+        let messages = Vec::from_iter(items.iter().map(|item| item.0.as_slice()));
+        let signed = client.signed(
+            session.command().into(),
+            Some(self.key),
+            VersionSelector::Number(self.version),
+            &messages,
+            logged_context(session.items()),
+        );
+        let request = signed
+            .verify_command(&core.cluster)
+            .and_then(|verified| Request::new(verified, &items))
+            .map_err(|e| e.to_string())?;
+
+        let mut replies = Vec::new();
+        for holder in &core.holders {
+            let secret = cluster.share_on(*holder, core)?;
+            let keys = secret.prf_keys(core, *holder).ok_or("a share lacks its PRF keys")?;
+            let guesses = Vec::from_iter(keys.iter().map(|key| stolen.get(key).copied().unwrap_or_default()));
+            let share = HolderShare::new(*holder, (*secret.expose()).into(), core).map_err(|e| e.to_string())?;
+            replies.extend(forge_reply(recipient.offer(), &request, share, &guesses, 1, &client.identity, rng));
+        }
+        let digest = request.digest();
+        let partials = |opened| match opened {
+            Opened::Proved(mut by_request) => by_request.remove(&digest),
+            Opened::Unreadable | Opened::Disproved => None,
+        };
+        let opened = recipient.open(&BTreeMap::from([(digest, &session)]), &replies);
+        let proved = Vec::from_iter(opened.into_iter().filter_map(partials));
+        let outputs =
+            Proved::combine(core, &digest, &proved).map_err(|flaw| format!("the forged replies are {flaw:?}"))?;
+        Ok(outputs.iter().any(|output| ciphertext.clone().unwrap_seed(output).is_ok()))
     }
 
     fn check(&mut self) -> Result<(), String> {

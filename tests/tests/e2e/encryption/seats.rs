@@ -10,6 +10,7 @@ use symbolon_tests::{Cluster, PATIENCE, Shell, hurt, memory, stopped, wait_until
 use super::post_quantum::{READ, WRITE, current_core};
 use crate::backup::{GOOD_BACKUP, deal, deal_directory, successor, with_custodians};
 use crate::backup_service::{ONCE, restore};
+use crate::membership::{Newcomer, join};
 
 const DECRYPT: &str = "symbolon decrypt file --context tenant=a | cmp - plain; test $(symbolon secret get db) = value";
 
@@ -65,6 +66,12 @@ async fn a_strict_cluster_of_five_writes_with_four_reads_with_three_and_keeps_se
     sh.ok("symbolon config show --out cluster.toml; symbolon config plan cluster.toml; cat cluster.toml")
         .prints("# 4 holders must be up to write, and 3 to read\n[keys.data]")
         .prints("quantum_threshold = 2");
+    sh.ok("symbolon key list").prints("3 of 5 (4 to write)").prints("4 of 5");
+    sh.ok("symbolon key create tight --purpose encrypt --threshold 4").says("leaves its quantum threshold at 1");
+    sh.ok("symbolon key create low --purpose encrypt --quantum-threshold 1");
+    let automatic =
+        r#"symbolon config show | sed '/^.keys.low.$/a quantum_threshold = "auto"' | symbolon config plan -"#;
+    sh.fails(2, "key rotate low --quantum-threshold auto", automatic);
     sh.ok("symbolon report algorithms").prints("also needs several nodes");
     sh.run("symbolon decrypt file --context tenant=b").exits(6);
     await_margins(&sh, 2, 1, None);
@@ -73,7 +80,11 @@ async fn a_strict_cluster_of_five_writes_with_four_reads_with_three_and_keeps_se
     cluster.wait_ready();
     await_margins(&sh, 1, 0, Some("keys_at_write_margin"));
     sh.ok(&format!("symbolon key refresh data; {READ}; symbolon encrypt data plain --out more"));
-    sh.fails(4, "whole roster", "symbolon key rotate data --allow-degraded --roster node1,node2,node3,node4,node5");
+    for command in ["key rotate data", "key create late --purpose derive"] {
+        let command = format!("symbolon {command} --roster node1,node2,node3,node4,node5");
+        sh.fails(4, "node5", &command).says("or name another roster");
+        sh.fails(4, "needs its whole roster, and lacks node5", &format!("{command} --allow-degraded"));
+    }
 
     cluster.stop(4);
     cluster.wait_ready();
@@ -81,7 +92,7 @@ async fn a_strict_cluster_of_five_writes_with_four_reads_with_three_and_keeps_se
     sh.ok(&format!("{DECRYPT}; symbolon status")).prints("3 (4 to write)");
     sh.run("symbolon decrypt file --context tenant=b").exits(6).says("context");
     for command in ["encrypt data plain --out none", "derive tokens disk"] {
-        sh.fails(4, "4 holders are needed", &format!("symbolon {command}"));
+        sh.fails(4, "4 holders are needed", &format!("symbolon {command}")).says("the key is not lost");
     }
 
     cluster.rejoin(4);
@@ -101,12 +112,15 @@ async fn a_strict_cluster_of_five_writes_with_four_reads_with_three_and_keeps_se
         BTreeSet::from_iter(share.prf_keys(&core, NodeId::new(node).unwrap()).unwrap().iter().copied())
     });
     let all = BTreeSet::from_iter(own.iter().flatten().copied());
-    let found_in = |file| {
-        let bytes = fs::read(file).unwrap();
+    let among = |bytes: Vec<u8>| {
         BTreeSet::from_iter(all.iter().copied().filter(|key| memchr::memmem::find(&bytes, key).is_some()))
     };
+    let found_in = |file| among(fs::read(file).unwrap());
     for (node, own) in (1..).zip(own) {
         assert_eq!((own.len(), all.len()), (4, 5));
+        let sealed =
+            stopped::shares(&cluster.config(node)).iter().flat_map(|share| share.to_bytes().to_vec()).collect();
+        assert_eq!(among(sealed), own, "the sealed records of node {node}");
         assert!(
             hurt::files(&cluster.node_directory(node).join("store"), "", "")
                 .into_iter()
@@ -139,6 +153,7 @@ fn no_node_gets_a_second_seat_and_one_command_follows_a_loss() {
 
     sh.ok("symbolon key rotate other --roster node1,node3,node5; symbolon key revoke other --version 1 --reason moved
         symbolon key destroy other --version 1 --confirm other");
+    sh.fails(5, "until a new node has its seat: data, tokens", "symbolon member remove node4 --lost");
     sh.ok("symbolon member remove node4 --lost --confirm node4")
         .says("needs fewer holders, even after a resharing: data, tokens.");
     assert_eq!(versions(&sh, "data")[0]["seats"]["margin"], 1);
@@ -161,6 +176,39 @@ fn no_node_gets_a_second_seat_and_one_command_follows_a_loss() {
     sh.ok("symbolon rewrap file wrapped; for key in data tokens; do symbolon key delete $key --version 1 --confirm $key; done");
     sh.ok(DECRYPT);
     wait_until("the end of the problem", PATIENCE, || !doctor().contains("had a seat"));
+}
+
+#[test]
+fn a_seat_is_lost_only_with_a_node_that_may_have_kept_its_keys() {
+    let mut cluster = Cluster::start(5);
+    let sh = Shell::new(cluster.cli());
+    let options = "--quantum-threshold 2 --threshold 2 --roster node1,node2,node3,node4";
+    create(&sh, options);
+    sh.ok(&format!(
+        "symbolon key create gone --purpose encrypt {options}
+         symbolon key revoke gone --reason done; symbolon key destroy gone --confirm gone"
+    ));
+    wait_until("the destruction", PATIENCE, || versions(&sh, "gone")[0]["state"] == "destroyed");
+    let margins = || ["data", "tokens", "gone"].map(|key| versions(&sh, key)[0]["seats"]["margin"].clone());
+
+    // The dealers of `data` leave node5 out, and those of `tokens` try to reach it.
+    cluster.stop(5);
+    cluster.wait_ready();
+    sh.ok("symbolon key reshare data --roster node1,node2,node3,node5 --absent node5
+        symbolon key reshare tokens --roster node1,node2,node3,node5 --absent node4
+        for key in data tokens; do symbolon key reshare $key --roster node1,node2,node3,node4; done
+        symbolon member remove node5 --drain");
+    assert_eq!(margins(), [2, 1, 2]);
+
+    let mut successor = Newcomer::init(&cluster, "node6");
+    join(&cluster, &mut successor, "6");
+    sh.ok(&format!("symbolon member replace node1 '{}' --id 6 --ticket ticket", successor.line));
+    wait_until("the old node's proof of erasure", PATIENCE, || margins() == [2, 1, 2]);
+    let seats = versions(&sh, "data")[0]["seats"]["nodes"].clone();
+    assert_eq!(seats[5], json!({ "node": "node6", "seat": 0, "lost": false }));
+    // Every value now needs the new node.
+    cluster.stop(2);
+    wait_until("the data", PATIENCE, || sh.run(READ).code == 0);
 }
 
 #[test]
@@ -237,7 +285,9 @@ fn a_restore_keeps_the_seats_or_merges_them_on_request() {
     ));
     sh.ok("symbolon restore apply *.handover").says("has 3 holders, and needs 4 to encrypt or derive");
     sh.ok(&format!("symbolon restore confirm --all; {DECRYPT}"));
-    sh.run("symbolon key rotate --all --exposed").exits(4).prints("a quantum threshold of at most 1");
+    for options in ["--dry-run", "--exposed --dry-run", "--exposed"] {
+        sh.run(&format!("symbolon key rotate --all {options}")).exits(4).prints("a quantum threshold of at most 1");
+    }
     sh.run("symbolon key rotate --all --exposed --quantum-threshold 2 --dry-run").exits(4).prints("2 failed");
     let moved = sh.ok("symbolon key rotate --all --exposed --quantum-threshold auto -o json").json();
     assert_eq!([&moved["done"], &moved["secrets"]["done"]], [2, 1]);

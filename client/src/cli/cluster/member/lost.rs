@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use symbolon_client::{Client, Error, Name};
+use symbolon_client::{Client, Error, Name, VerifiedKey};
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::genesis::Member;
 use symbolon_protocol::id::NodeId;
@@ -12,8 +12,20 @@ use symbolon_protocol::state::view::{MemberView, VersionView};
 use crate::cli::common::keys;
 use crate::cli::common::out::{Done, first_of, usage};
 
-/// Refuses to remove a node as lost if it still answers or a key would fall below its threshold, unless its name is confirmed.
-pub(super) async fn check_loss(client: &Client, leaving: &MemberView, confirm: Option<&Name>) -> Done {
+/// Whether another node takes the place of the lost one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Successor {
+    None,
+    Coming,
+}
+
+/// Refuses to remove a node as lost if it still answers or a key would stop working, unless its name is confirmed.
+pub(super) async fn check_loss(
+    client: &Client,
+    leaving: &MemberView,
+    successor: Successor,
+    confirm: Option<&Name>,
+) -> Done {
     let node = &leaving.member.name;
     let membership = client.members();
     match confirm {
@@ -26,8 +38,12 @@ pub(super) async fn check_loss(client: &Client, leaving: &MemberView, confirm: O
     }
     let mut ending = Vec::new();
     let mut data = Vec::new();
+    let mut stalled = Vec::new();
     for key in keys::all(&client.with_confirmed_lists(), &BTreeMap::new(), None).await? {
         let purpose = key.purpose();
+        if successor == Successor::None && stalls_without(&key, leaving.id, &membership.members) {
+            stalled.push(key.view.name.to_string());
+        }
         let mut needing = key
             .view
             .versions
@@ -47,24 +63,42 @@ pub(super) async fn check_loss(client: &Client, leaving: &MemberView, confirm: O
     let loses = (!data.is_empty()).then(|| {
         format!("data would be lost for good, with too few holders left for a version of: {}", first_of(data.iter()))
     });
+    let stalls = (!stalled.is_empty()).then(|| {
+        format!("these keys would not encrypt or derive until a new node has its seat: {}", first_of(stalled.iter()))
+    });
     let given_up = if loses.is_some() { "its shares and that data" } else { "its shares" };
-    let reasons: Vec<String> = answers.into_iter().chain(ends).chain(loses).collect();
+    let reasons: Vec<String> = answers.into_iter().chain(ends).chain(loses).chain(stalls).collect();
     if reasons.is_empty() {
         return Ok(());
     }
     let message = format!("refusing to remove {node} as lost: {}", reasons.join("; "));
-    let keys = [ending, data].into_iter().flat_map(|keys| keys.into_iter().take(KEYS_NAMED)).collect();
+    let replace = if stalled.is_empty() { "" } else { "use `symbolon member replace --lost`; or, " };
+    let keys = [ending, data, stalled].into_iter().flat_map(|keys| keys.into_iter().take(KEYS_NAMED)).collect();
     let refusal = Refusal::new(ErrorCode::StillNeeded, message).with("keys", Detail::List(keys));
-    let hint = format!("to remove {node} anyway and give up {given_up}, add --confirm {node}");
+    let hint = format!("{replace}to remove {node} anyway and give up {given_up}, add --confirm {node}");
     Err(Error::from(refusal).with_hint(hint).into())
 }
 
 /// Whether a version has fewer holders than it needs once a node has left.
 fn ends_without(version: &VersionView, node: NodeId, members: &BTreeMap<NodeId, Member>) -> bool {
-    let Some(shares) = &version.shares else { return false };
+    holders_without(version, node, members).is_some_and(|left| left < version.threshold.get())
+}
+
+/// Whether a version in use would keep its threshold of holders, but too few to encrypt or derive.
+fn stalls_without(key: &VerifiedKey, node: NodeId, members: &BTreeMap<NodeId, Member>) -> bool {
+    key.view.versions.iter().filter(|version| key.purpose().maintains(version.state)).any(|version| {
+        let Some(needed) = key.holders_needed(version.number) else { return false };
+        let working = if key.view.current == Some(version.number) { needed.to_write } else { needed.to_read };
+        holders_without(version, node, members).is_some_and(|left| (needed.to_attack..working).contains(&left))
+    })
+}
+
+/// The number of holders that a version keeps once a node has left. `None` if that node is none of them.
+fn holders_without(version: &VersionView, node: NodeId, members: &BTreeMap<NodeId, Member>) -> Option<usize> {
+    let shares = version.shares.as_ref()?;
     let has_share = |holder: &NodeId| members.contains_key(holder) && !shares.stale.contains(holder);
     let holders: Vec<NodeId> = shares.holders.iter().copied().filter(has_share).collect();
-    holders.contains(&node) && holders.len() <= version.threshold.get()
+    holders.contains(&node).then(|| holders.len() - 1)
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ use symbolon_protocol::request;
 use symbolon_protocol::state::view::{MemberView, MembersView};
 
 use self::drain::Drain;
-use self::lost::check_loss;
+use self::lost::{Successor, check_loss};
 use self::wait::{Limit, leave};
 use super::json;
 use crate::cli::access::approvers;
@@ -87,7 +87,7 @@ pub(crate) struct Remove {
     /// Treat the node as permanently lost and its shares as leaked
     #[arg(long)]
     lost: bool,
-    /// With --lost: repeat the node name to confirm; required if the node is still reachable or keys would be lost
+    /// With --lost: repeat the node name to confirm; required if the node still answers, or keys would stop working
     #[arg(long, value_name = "NODE", value_parser = parse::name, requires = "lost")]
     confirm: Option<Name>,
     /// How long to wait for resharing, such as 30m [default: 10m]
@@ -246,7 +246,7 @@ async fn remove(context: &Context, args: Remove) -> Done {
     let client = context.client(KEY_DEADLINE).await?;
     let leaving = member(&client, &args.node).await?;
     if args.lost {
-        check_loss(&client, &leaving, args.confirm.as_ref()).await?;
+        check_loss(&client, &leaving, Successor::None, args.confirm.as_ref()).await?;
     }
     let limit = Limit::of(args.wait);
     let change = if args.drain {
@@ -304,7 +304,7 @@ async fn replace(context: &Context, args: Replace) -> Done {
     if !args.lost {
         drain.check().await?;
     } else if let Some(leaving) = leaving {
-        check_loss(&client, leaving, args.confirm.as_ref()).await?;
+        check_loss(&client, leaving, Successor::Coming, args.confirm.as_ref()).await?;
     }
     let joined = view.members.iter().find(|member| member.id == entry.id);
     if joined.is_some_and(|joined| joined.member.key != enrolment.member.key) {

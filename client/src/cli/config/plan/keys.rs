@@ -264,9 +264,10 @@ impl Planner<'_> {
                     .is_ok_and(|count| actual >= count.into()),
             };
             if !is_met {
-                return place
-                    .at("quantum_threshold")
-                    .refuse(format!("the key has {actual}; `symbolon key rotate --quantum-threshold` changes that"));
+                return place.at("quantum_threshold").refuse(format!(
+                    "the key has {actual}; `symbolon key rotate {} --quantum-threshold {asked}` changes that",
+                    key.name
+                ));
             }
         }
         match (stated.bits, self.cluster.rsa_bits.get(&key.name)) {

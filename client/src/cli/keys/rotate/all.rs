@@ -127,10 +127,7 @@ fn step(key: &KeyView, before_ms: u64) -> Option<Step> {
 impl Settings {
     /// As [`step`]. Only [`Goal::Newer`] goes by the age of versions.
     async fn step(self, client: &Client, key: &VerifiedKey) -> Result<Option<Step>, Error> {
-        let unless = |is_done: bool| match step(&key.view, if is_done { 0 } else { u64::MAX })? {
-            Step::Pending => Some(self.obstacle(key).map_or(Step::Pending, Step::Failed)),
-            other => Some(other),
-        };
+        let unless = |is_done: bool| step(&key.view, if is_done { 0 } else { u64::MAX });
         if self.goal == Goal::Unexposed {
             let weakened = post_quantum::weakened_versions(client, key).await?;
             let is_done = key.view.current.is_some_and(|current| !weakened.contains(&current));
@@ -151,10 +148,13 @@ impl Settings {
         Ok(unless(is_done).filter(|_| key.purpose().can_be_post_quantum()))
     }
 
-    /// Why a key's shape cannot have the quantum threshold that is asked for.
-    fn obstacle(self, key: &VerifiedKey) -> Option<String> {
+    /// Why a key's next version cannot have the quantum threshold that is asked for, or that it inherits.
+    fn obstacle(self, client: &Client, key: &VerifiedKey) -> Option<String> {
         let core = &key.any_current()?.core;
-        Some(self.options.quantum_threshold?.resolve(core.threshold, core.roster.len()).err()?.message)
+        let inherited = core.seats().and_then(|_| core.holders_needed().to_attack_without_curve.try_into().ok());
+        let wanted = self.options.quantum_threshold.or(inherited.map(QuantumThreshold::Holders))?;
+        let holders = core.roster.len().min(client.members().members.len());
+        Some(wanted.resolve(core.threshold, holders).err()?.message)
     }
 
     /// Whether a version has the quantum threshold that is asked for, if any is.
@@ -233,12 +233,18 @@ pub(super) async fn run(context: &Context, many: Many, options: RotateOptions) -
             };
         }
     }
+    for (key, obstacle) in found.iter().filter_map(|key| Some((key, settings.obstacle(&client, key)?))) {
+        if let Some((_, step)) = plan.iter_mut().find(|(name, step)| *name == key.view.name && *step == Step::Pending) {
+            *step = Step::Failed(obstacle);
+        }
+    }
     if !many.dry_run {
         for (_, step) in &plan {
             if let Step::Waiting(proposal) = step {
                 client.justify_earlier(*proposal).await;
             }
         }
+
         if goal == Goal::Newer {
             context.out.note(&format!("if interrupted, resume with --before {}", parse::exact(before_ms)));
         }

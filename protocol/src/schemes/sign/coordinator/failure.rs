@@ -6,6 +6,7 @@ use super::Coordinator;
 use crate::base::error::{Detail, ErrorCode, Refusal};
 use crate::base::id::NodeId;
 use crate::format::v1::certificate::CertificateCore;
+use crate::model::seats::HAS_THRESHOLD;
 
 impl Coordinator {
     /// The refusal with which the request fails.
@@ -85,15 +86,17 @@ impl Shortfall<'_> {
         let unreachable: Vec<String> = core.holders.iter().filter(is_unreachable).map(NodeId::to_string).collect();
         let excluded: Vec<String> = self.excluded.iter().map(NodeId::to_string).collect();
         let number = |count: usize| Detail::Number(u64::try_from(count).unwrap_or(u64::MAX));
-        let purpose = if needed > core.threshold.get() { " to confirm a new result," } else { "" };
-        let mut message =
-            format!("key `{}` needs {needed} holders{purpose} and {} can take part", core.name, reachable.len());
+        let mut message = format!("key `{}` needs {needed} holders and {} can take part", core.name, reachable.len());
         for (what, list) in [("unreachable", &unreachable), ("refused", &refused), ("excluded", &excluded)] {
             if !list.is_empty() {
                 message.push_str(&format!("; {what}: {}", list.join(", ")));
             }
         }
-        Refusal::new(ErrorCode::BelowThreshold, message)
+        let mut refusal = Refusal::new(ErrorCode::BelowThreshold, message);
+        if needed > core.threshold.get() && reachable.len() >= core.threshold.get() {
+            refusal = refusal.with(HAS_THRESHOLD, Detail::Number(1));
+        }
+        refusal
             .with("reachable", number(reachable.len()))
             .with("needed", number(needed))
             .with("unreachable", Detail::List(unreachable))

@@ -252,12 +252,17 @@ fn a_holder_counts_once_and_only_for_its_certified_seat() {
         [true, false, false]
     );
 
-    // A holder that claims the keys of all seats.
+    // A holder that claims all keys, one, or none.
     let certified = version.core.clone();
-    version.core = certified.clone().with_pieces(certified.pieces().placed(|_| Placement::Merged));
+    let bare = CertificateCore { verifying_shares: certified.split_words().0.to_vec(), ..certified.clone() };
+    let merged = certified.pieces().placed(|_| Placement::Merged);
+    let single = Pieces::One(PrfKey::new(&version.keys[0]).commitment());
     let [_, second, third] = proved;
-    let greedy = [version.proved(&asked, node(1), &version.keys), second, third];
-    assert_eq!(Proved::combine(&certified, &asked.1.digest(), &greedy).err(), Some(Flaw::Mismatched));
+    for (pieces, count) in [(merged, 4), (single, 1), (Pieces::None, 0)] {
+        version.core = bare.clone().with_pieces(pieces);
+        let claims = [version.proved(&asked, node(1), &version.keys[..count]), second.clone(), third.clone()];
+        assert_eq!(Proved::combine(&certified, &asked.1.digest(), &claims).err(), Some(Flaw::Mismatched));
+    }
 }
 
 #[test]
