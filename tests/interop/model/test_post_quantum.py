@@ -57,7 +57,8 @@ def test_every_api_works_under_a_quantum_threshold(tmp_path):
             if not (isinstance(key, Aws) and key.for_macs):
                 key.rotate()
             after = key.write(b"3")
-            assert [record.read(record.stored) for record in (before, after)] == [b"1", b"3"], key
+            for record in (before, after):
+                assert record.read(record.stored) == record.expected, key
             for name in key.names():
                 newest = world.json("key", "show", name)["versions"][-1]
                 assert newest["holders_needed"]["to_attack_without_curve"] == 2, name

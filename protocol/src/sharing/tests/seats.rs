@@ -8,6 +8,7 @@ use crate::format::v5::statement::SetSummary;
 use crate::model::pieces::Placement;
 use crate::model::seats::{Occupants, Seats};
 use crate::sharing::escrow::dealing::dealers_needed;
+use crate::state::shares::redistributions::min_holders;
 
 type Keys = BTreeSet<[u8; 32]>;
 
@@ -127,6 +128,12 @@ fn voters_vouch_for_no_backup_with_other_keys_or_seats() {
     replaced.hashes.reverse();
     let fits = |pieces| summary.fits(&key.core.clone().with_pieces(pieces));
     assert_eq!([key.core.pieces(), swapped, Pieces::Many(replaced)].map(fits), [true, false, false]);
+}
+
+#[test]
+fn an_epoch_needs_enough_holders_to_write() {
+    let core = Sharing::seated(3, 5, 2).core;
+    assert_eq!([5, 4].map(|roster| min_holders(&core, roster, core.threshold)), [5, 4]);
 }
 
 #[test]

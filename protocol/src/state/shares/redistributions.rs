@@ -225,7 +225,7 @@ fn withholding(cluster: &ClusterRecord, version: &VersionRecord) -> Vec<NodeId> 
 
 /// The minimum number of new holders: threshold + 1, so that one share can be lost, and with seats enough to write. A
 /// smaller roster is needed whole.
-fn min_holders(base: &CertificateCore, roster: usize, threshold: Threshold) -> usize {
+pub(crate) fn min_holders(base: &CertificateCore, roster: usize, threshold: Threshold) -> usize {
     let writers = base.pieces().seats().map_or(0, |seats| seats.writers(base.threshold));
     roster.min(writers.max(threshold.get() + 1))
 }

@@ -299,6 +299,8 @@ fn a_restore_keeps_the_seats_or_merges_them_on_request() {
 fn frozen_seats_are_restored_from_a_file_from_disks_and_then_from_a_folder() {
     let finish = |sh: &Shell, apply: &str| {
         sh.ok(&format!("{apply}; symbolon restore confirm --all"));
+        // Earlier releases would blame the dealers of a file that had their own format.
+        assert_eq!(sh.ok("head -qn 1 *.handover | sort -u").text(), "symbolon restore handover v3");
         let read = "symbolon decrypt message.age | cmp - message; symbolon derive tokens disk | cmp - derived";
         wait_until("the frozen data", PATIENCE, || sh.run(read).code == 0);
         assert_eq!(quantum_thresholds(sh, "data"), json!([2]));

@@ -243,6 +243,8 @@ fn a_holder_counts_once_and_only_for_its_certified_seat() {
     };
     assert_eq!(combine(&[&first, &second, &third]), Ok(()));
     assert!(combine(&[&first, &first, &second, &second]).is_err());
+    let lie = version.proved(&asked, node(1), &[[0; 32]; 3]);
+    assert_eq!(Proved::outvoted(&version.core, &[lie.clone(), lie, second.clone()]), []);
 
     let proved = [first, second, third];
     let are_seated = |core, members: [u16; 3]| Proved::are_seated(core, &members.map(node), &proved);
