@@ -17,6 +17,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use serde_json::Value;
+use symbolon_client::{CreateOptions, KeyPurpose, NewKey, PlanOptions, QuantumThreshold};
 use symbolon_tests::metrics::{ask, serve_metrics};
 use symbolon_tests::{Cluster, Shell, workspace};
 
@@ -144,6 +145,16 @@ fn fields_of_session(output: &str) -> Lines {
     found
 }
 
+/// Only such a key has a write margin, and no released client can create one.
+async fn create_key_with_seats(cluster: &Cluster) {
+    let client = cluster.cli().library().await;
+    let name = "seated".parse().unwrap();
+    let plan = client.plan(&name, &PlanOptions::default()).await.unwrap();
+    let mut options = CreateOptions::default();
+    options.quantum_threshold = Some(QuantumThreshold::Holders(2));
+    client.create_key_with(&name, KeyPurpose::Encrypt, NewKey::new(plan), options).await.unwrap();
+}
+
 #[test]
 fn json_fields_and_metrics_only_grow() {
     let mut cluster = Cluster::made(3);
@@ -182,6 +193,9 @@ fn json_fields_and_metrics_only_grow() {
         }
     }
 
+    if !client.is_empty() {
+        tokio::runtime::Runtime::new().unwrap().block_on(create_key_with_seats(&cluster));
+    }
     let mut found = Lines::new();
     for line in addresses.map(|address| ask(&address, "GET", "/metrics").2).concat().lines() {
         if let Some(name_and_type) = line.strip_prefix("# TYPE ") {

@@ -13,6 +13,7 @@ use symbolon_protocol::backup::file::File as _;
 use symbolon_protocol::backup::handover::Invitation;
 use symbolon_protocol::backup::snapshot::Origin;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
+use symbolon_protocol::id::KeyId;
 use symbolon_protocol::id::{ClusterId, KeyVersion, NodeId};
 use symbolon_protocol::identity::Identity;
 use symbolon_protocol::internal::backup::{
@@ -77,10 +78,12 @@ impl<'a> Opened<'a> {
         Ok(paths)
     }
 
-    /// The first line of a handover, which only RSA versions can change. Dealing reports the files that cannot be read.
+    /// The first line of a handover, which only RSA versions and those with seats can change. Dealing reports the files
+    /// that cannot be read.
     fn handover_header(&self) -> Done<&'static [u8]> {
-        let rsa = self.live_paths()?.into_iter().filter(|((key, _), _)| key.suite() == KeySuite::Rsa);
-        let dealings = rsa.filter_map(|(_, path)| folder::read::<DealingsFile>(&path).ok());
+        let may_be_later = |key: &KeyId| key.suite() == KeySuite::Rsa || key.purpose().can_be_post_quantum();
+        let paths = self.live_paths()?.into_iter().filter(|((key, _), _)| may_be_later(key));
+        let dealings = paths.filter_map(|(_, path)| folder::read::<DealingsFile>(&path).ok());
         Ok(handover_header(dealings.map(|file| file.value.part.certificate.core)))
     }
 
