@@ -352,7 +352,8 @@ strict_switch() (
   symbolon client remove admin
   for node in 1 2 3; do symbolond strict-key --config "$CLUSTER/node$node/symbolond.toml"; done >keys
   symbolon cluster strict switch keys --lock-out app
-  if XDG_STATE_HOME=$PWD/state "$OLD/symbolon" --identity app sign release app.pub --out after 2>refusal; then
+  # As on another machine, which has not seen the switch.
+  if XDG_STATE_HOME=$PWD/app-state "$OLD/symbolon" --identity app sign release app.pub --out after 2>refusal; then
     fail "the released client signs in a strict cluster"
   fi
   grep -q 'strict' refusal || fail "$(<refusal)"
