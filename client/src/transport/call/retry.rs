@@ -286,7 +286,8 @@ impl Attempts {
     pub(crate) fn add_failure(&mut self, (label, source): (&str, Source), refusal: Refusal) {
         if std::mem::take(&mut self.stale) {
             let earlier = self.failures.drain(..).chain(self.before.take()).filter(|failure| !is_late(failure));
-            self.before = most_relevant(&earlier.collect::<Vec<_>>()).cloned();
+            let earlier = Vec::from_iter(earlier);
+            self.before = most_relevant(&earlier).or(earlier.first()).cloned();
         }
         self.has_connected_failure |= source != Source::Disconnected;
         self.failures.push((label.to_owned(), refusal));

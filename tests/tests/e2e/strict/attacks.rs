@@ -16,7 +16,7 @@ use symbolon_rpc::tls;
 use symbolon_rpc::v1::SignReply;
 use symbolon_tests::hostile::{Hostile, certify, sign_raw};
 use symbolon_tests::liar::{Liar, Lies};
-use symbolon_tests::{Cluster, PATIENCE, Raw, body, signature_of, wait_until};
+use symbolon_tests::{Cluster, Raw, body, signature_of};
 use tokio::io::{AsyncBufReadExt as _, BufReader, copy, split};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
@@ -98,13 +98,11 @@ fn relays_a_client(cluster: &Cluster) -> bool {
     let has_read_client = Arc::default();
     let forger = forging_identity(&cluster.identity(1));
     runtime.spawn(relay(listener, forger, cluster.endpoint(1), Arc::clone(&has_read_client)));
-    let cli = cluster.cli().endpoints(&[address]);
-    // The error may name only an attempt that the deadline has cut off.
-    wait_until("the client to use or to refuse the relay", PATIENCE, || {
-        let status = cli.call(&["status", "--timeout", "3"]);
-        // A client that has followed a link goes on to the members' own addresses.
-        status.code == 0 || status.stderr.contains("does not vouch for this connection")
-    });
+    let status = cluster.cli().endpoints(&[address]).call(&["status", "--timeout", "3"]);
+    // A client that has followed a link goes on to the members' own addresses.
+    if status.code != 0 {
+        status.says("does not vouch for this connection");
+    }
     has_read_client.load(Ordering::SeqCst)
 }
 

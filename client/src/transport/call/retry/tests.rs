@@ -102,6 +102,16 @@ fn an_election_is_waited_for_and_dead_nodes_are_not() {
 }
 
 #[test]
+fn an_attempt_that_the_deadline_cuts_off_does_not_hide_why_a_connection_failed() {
+    let start = Instant::now();
+    let mut attempts = among(start, DEADLINE, 1);
+    attempts.take("a", Refusal::new(ErrorCode::Unreachable, "it does not vouch"));
+    assert!(matches!(attempts.round_over(start), Round::Again(_)));
+    attempts.take("a", Refusal::new(ErrorCode::DeadlineExceeded, "no answer"));
+    assert_eq!(attempts.give_up().message, "a: no answer; a: it does not vouch");
+}
+
+#[test]
 fn a_timeout_is_no_answer_but_a_refusal_is() {
     for (code, expected) in [(ErrorCode::DeadlineExceeded, true), (ErrorCode::NoQuorum, false)] {
         let mut attempts = among(Instant::now(), DEADLINE, 2);
