@@ -4,6 +4,7 @@ use futures::future::join_all;
 use symbolon_protocol::audit::event::Filter;
 use symbolon_protocol::audit::question::{LogLine, LogPage, Page, Question};
 use symbolon_protocol::error::Refusal;
+use symbolon_protocol::internal::search::KEPT_FROM;
 use symbolon_protocol::limits::PAGE_ITEMS;
 use symbolon_protocol::membership::majority;
 use symbolon_protocol::request::Action;
@@ -17,6 +18,8 @@ use crate::trust::read;
 
 /// The first entries are Raft's own, and have no time.
 const FIRST_ENTRIES: u32 = 8;
+/// How often the start of the history is looked for while pruning moves it.
+const START_ATTEMPTS: usize = 3;
 
 /// The start of the part of the history that a majority of the voters still has. Nodes prune the history, and a node
 /// that joins later lacks its earlier part.
@@ -44,7 +47,7 @@ impl Client {
         mut visit: impl FnMut(LogLine) + Send,
     ) -> Result<HistoryStart, Error> {
         let size = self.longest_history().await?;
-        let start = self.history_start().await?;
+        let mut start = self.history_start().await?;
         // Between these bounds honest nodes find the same pages, although their histories grow meanwhile.
         let bounded = |reply: &v1::AuditReply| {
             let LogPage { mut lines, next, .. } = log_page(reply)?;
@@ -55,15 +58,36 @@ impl Client {
         while let Some(from) = next {
             let page = Page { from, down: false, limit: PAGE_ITEMS };
             let request = self.prepare(Action::Audit(Question::Log { page, filter: filter.clone() }))?;
-            let (lines, after) = bounded(&self.read_majority("history", Audit, request, bounded).await?)?;
+            let reply = match self.read_majority("history", Audit, request, bounded).await {
+                Err(error) if is_overtaken(&error) => {
+                    start = self.history_start().await?;
+                    if start.index <= from {
+                        return Err(error);
+                    }
+                    next = Some(start.index).filter(|next| *next < size);
+                    continue;
+                }
+                reply => reply?,
+            };
+            let (lines, after) = bounded(&reply)?;
             next = after.filter(|after| *after > from);
             lines.into_iter().for_each(&mut visit);
         }
         Ok(start)
     }
 
-    /// Asks every voter where its history begins, and has a majority confirm the entry there.
     pub(crate) async fn history_start(&self) -> Result<HistoryStart, Error> {
+        for _ in 1..START_ATTEMPTS {
+            match self.confirm_start().await {
+                Err(error) if is_overtaken(&error) => {}
+                confirmed => return confirmed,
+            }
+        }
+        self.confirm_start().await
+    }
+
+    /// Asks every voter where its history begins, and has a majority confirm the entry there.
+    async fn confirm_start(&self) -> Result<HistoryStart, Error> {
         let voters = self.members().voters();
         let hasty = self.with_deadline(self.deadline() / 4);
         let mut links = hasty.links_to_all().await?;
@@ -87,6 +111,11 @@ impl Client {
         let replies = Box::pin(self.confirm("history", Audit(self.current(request)), is_page)).await?;
         Ok(replies.iter().flat_map(log_page).map(|page| page.size).max().unwrap_or(0))
     }
+}
+
+/// Whether a read failed because nodes have pruned the entries that it asked for.
+fn is_overtaken(error: &Error) -> bool {
+    error.details().contains_key(KEPT_FROM)
 }
 
 fn first_entries(from: u64) -> Question {

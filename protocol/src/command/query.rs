@@ -5,6 +5,9 @@ use crate::base::id::{Name, RequestId};
 use crate::base::limits;
 use crate::base::wire::Bytes;
 
+/// The detail of a refusal to vote on a page of the history: the entry from which the node still has all of it.
+pub const KEPT_FROM: &str = "kept_from";
+
 /// Selects a page of numbered items.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Page {

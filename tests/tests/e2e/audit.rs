@@ -302,17 +302,9 @@ fn old_records_go_and_the_history_stays() {
     });
 
     // Neither the changes of a client nor the uses of a token pass for complete.
-    // A read fails, as one that can be repeated, while the nodes are still removing the entries that it has begun with.
-    let answer = |exit, arguments: &[&str]| {
-        let mut output = None;
-        wait_until("a read that no removal overtakes", PATIENCE, || {
-            !output.insert(cli.call(&[arguments, &["-o", "json"]].concat())).stderr.contains("whole history only from")
-        });
-        output.unwrap().exits(exit).json()
-    };
-    assert!(answer(0, &["client", "changes", "admin"])["missing_before"].is_string());
+    assert!(cli.json(&["client", "changes", "admin"])["missing_before"].is_string());
     let token = cluster.administrator().public().to_string();
-    let found = answer(4, &["audit", "search", "--token", &token]);
+    let found = cli.call(&["audit", "search", "--token", &token, "-o", "json"]).exits(4).json();
     assert_eq!(found["coverage"]["doubts"][0], "short_history", "{found}");
 
     // A page that skipped the removed entries would form a majority with a liar's copy of it.

@@ -9,10 +9,11 @@ use symbolon_protocol::audit::question::{
     CheckpointAnswer, EventAnswer, Examined, ExportPage, Finding, LogLine, LogPage, Page, PlaceAnswer, ProofAnswer,
     Question, RevocationsAnswer, Target, UsageLine, UsagePage,
 };
-use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::history::{consistency, path, root_of};
 use symbolon_protocol::id::{Digest, KeyId, Name, RequestId};
 use symbolon_protocol::internal::removed_client;
+use symbolon_protocol::internal::search::KEPT_FROM;
 use symbolon_protocol::schema::replicated as schema;
 use symbolon_protocol::state::anchors::anchors;
 use symbolon_protocol::state::view::ExplainView;
@@ -115,7 +116,8 @@ impl<P: Platform> AuditQueries<P> {
         if page.down || page.from >= first {
             return Ok(());
         }
-        Err(Refusal::new(ErrorCode::NoQuorum, format!("this node has the whole history only from entry {first} on")))
+        let message = format!("this node has the whole history only from entry {first} on");
+        Err(Refusal::new(ErrorCode::NoQuorum, message).with(KEPT_FROM, Detail::Number(first)))
     }
 
     fn log_page(&self, page: &Page, wanted: &Wanted) -> Result<LogPage, Refusal> {
