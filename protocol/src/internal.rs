@@ -76,15 +76,16 @@ pub mod envelope {
 
 /// The seats of key versions.
 pub mod seats {
-    pub use crate::model::seats::{HAS_THRESHOLD, TooFewSeats};
+    pub use crate::model::seats::{HAS_THRESHOLD, TooFewSeats, WHOLE_ROSTER, needs_whole_roster};
     pub use crate::sharing::escrow::dealing::dealers_needed;
-    pub use crate::state::keys::post_quantum::can_keep_seats;
+    pub use crate::state::keys::post_quantum::{can_keep_seats, gives_seats};
     pub use crate::state::shares::seats::SeatHistory;
     pub use crate::state::view::margins::{WriteMargin, WriteMargins};
 }
 
-/// The search of usage logs.
+/// The search of usage logs and of the history.
 pub mod search {
+    pub use crate::command::query::KEPT_FROM;
     pub use crate::command::usage_search::{Identified, LISTED_IDS, RecordPosition, UsageFilter, UsageMatches};
     pub use crate::model::actor::{Actor, Tenure, actor_at};
     pub use crate::state::audit::actors::tenures;

@@ -105,6 +105,10 @@ impl VerifiedKey {
     pub fn verifying_key(&self, version: KeyVersion) -> Option<&VerifyingKey> {
         self.any_certified(version).map(|certified| &certified.public_key)
     }
+    /// Whether a version is certified, and has seats.
+    pub(crate) fn has_seats(&self, version: KeyVersion) -> bool {
+        self.any_certified(version).is_some_and(|certified| certified.core.seats().is_some())
+    }
     /// The certified current version.
     #[must_use]
     pub fn any_current(&self) -> Option<&AnyCertified> {

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::error::{ErrorCode, Refusal};
+use crate::base::error::{Detail, ErrorCode, Refusal};
 use crate::base::id::{NodeId, Threshold};
 use crate::base::limits;
 use crate::base::party_set::PartySet;
@@ -18,6 +18,14 @@ pub(crate) const PIECES: usize = 64;
 /// The detail of a `below_threshold` refusal that says that a threshold of holders is up, although too few to confirm
 /// a value.
 pub const HAS_THRESHOLD: &str = "has_threshold";
+/// The detail of a `roster_unreachable` refusal that says that the version cannot be generated degraded.
+pub const WHOLE_ROSTER: &str = "needs_whole_roster";
+
+/// Gives a refusal the detail [`WHOLE_ROSTER`].
+#[must_use]
+pub fn needs_whole_roster(refusal: Refusal) -> Refusal {
+    refusal.with(WHOLE_ROSTER, Detail::Text("seats".to_owned()))
+}
 
 /// The seat of each node. Seats are numbered from 0.
 pub(crate) type Occupants = BTreeMap<NodeId, u8>;

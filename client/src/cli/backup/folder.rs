@@ -13,8 +13,7 @@ use symbolon_protocol::backup::file::File as _;
 use symbolon_protocol::backup::handover::Invitation;
 use symbolon_protocol::backup::snapshot::Origin;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
-use symbolon_protocol::id::KeyId;
-use symbolon_protocol::id::{ClusterId, KeyVersion, NodeId};
+use symbolon_protocol::id::{ClusterId, KeyId, KeyVersion, NodeId};
 use symbolon_protocol::identity::Identity;
 use symbolon_protocol::internal::backup::{
     Chain, CustodianKey, Dealer, Dealings, DealingsFile, Dealt, HandoverWriter, INDEX_BYTES, LaterChanges, Seat,

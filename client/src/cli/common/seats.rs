@@ -59,8 +59,8 @@ pub(crate) fn advise(out: &Out, key: &VerifiedKey, version: KeyVersion, asked: O
         PREVIEW_NOTED.call_once(|| out.note(PREVIEW));
     } else if asked == Some(QuantumThreshold::Auto) && core.is_post_quantum() {
         out.warn(&format!(
-            "key `{}` is shared {} of {holders}, which leaves its quantum threshold at 1: 3 of 5 and 2 of 4 \
-             have 2",
+            "key `{}` is shared {} of {holders}, which leaves its quantum threshold at 1: share it 3 of 5 \
+             or 2 of 4 to raise it",
             core.name, core.threshold
         ));
     }

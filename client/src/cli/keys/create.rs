@@ -5,10 +5,9 @@ use std::io::{IsTerminal as _, stderr};
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
-use symbolon_client::QuantumThreshold;
 use symbolon_client::{
     Client, CreateOptions, Created, Enforcement, Error, KeyClass, KeyKind, KeyPolicy, KeyPurpose, KeySuite, Name,
-    NewKey, PlanOptions, VerifiedKey, now_ms,
+    NewKey, PlanOptions, QuantumThreshold, VerifiedKey, now_ms,
 };
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{KeyVersion, RequestId};

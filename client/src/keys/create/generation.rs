@@ -10,9 +10,9 @@ use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::membership::Membership;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::purpose::KeyPurpose;
-use symbolon_protocol::request::QuantumThreshold;
 use symbolon_protocol::request::{
-    Action, Command, DeletionRules, KeyCeremony, KeyCommand, KeyPolicy, RosterPlan, Suite, VersionSelector,
+    Action, Command, DeletionRules, KeyCeremony, KeyCommand, KeyPolicy, QuantumThreshold, RosterPlan, Suite,
+    VersionSelector,
 };
 use symbolon_protocol::state::view::VersionView;
 use symbolon_protocol::suite::{KeySuite, RsaSize};
@@ -256,8 +256,8 @@ impl Client {
     ) -> Result<Created, Error> {
         let CreateOptions { deletion: rules, no_backup, parent, post_quantum, quantum_threshold, .. } = options;
         let started = Instant::now();
-        let has_seats = self.gives_seats(kind.purpose(), &key.plan, quantum_threshold);
-        let may_degrade = key.ceremony.is_none() && !options.allow_degraded && !has_seats;
+
+        let may_degrade = key.ceremony.is_none() && !options.allow_degraded;
         let action = key.into_action(name);
         let command = if let Some(quantum_threshold) = quantum_threshold {
             KeyCommand::CreateWithSeats { purpose: kind.purpose(), quantum_threshold, rules, no_backup, parent, action }
@@ -286,13 +286,6 @@ impl Client {
         self.key_cache().remove(name);
         let created = self.generated(name, committed, id, started).await;
         created.map(|(key, version)| Created { key, version, request_id: id, enforcement: None })
-    }
-
-    /// Whether a version gets seats by request or by the cluster's default, and so is never generated degraded.
-    fn gives_seats(&self, purpose: KeyPurpose, plan: &RosterPlan, asked: Option<QuantumThreshold>) -> bool {
-        let wanted = asked.or(self.trust().is_strict().then_some(QuantumThreshold::Auto));
-        let count = wanted.and_then(|wanted| wanted.resolve(plan.threshold, plan.roster.len()).ok());
-        purpose.can_be_post_quantum() && count > Some(1)
     }
 
     /// Signs a request that creates a key, and returns it with that key's id.
@@ -341,9 +334,7 @@ impl Client {
         let name = &shown.view.name;
         deletion::check_rotatable(&shown.view)?;
         let key = Trust::certified_id(shown)?;
-        let keeps_seats = options.quantum_threshold.is_none()
-            && shown.any_current().is_some_and(|current| current.core.seats().is_some());
-        let has_seats = keeps_seats || self.gives_seats(shown.purpose(), &plan, options.quantum_threshold);
+
         let action = Action::RotateKey { plan, expires_ms: options.expires_ms };
         let command: Command = match options.quantum_threshold {
             Some(quantum_threshold) => KeyCommand::RotateWithSeats { quantum_threshold, action }.into(),
@@ -353,8 +344,7 @@ impl Client {
         let prepared = self.prepare_for(command, key, VersionSelector::Active)?;
         let id = prepared.id;
         let committed = self.commit_version(prepared, key, name).await;
-        let mut committed =
-            if options.allow_degraded || has_seats { committed? } else { committed.map_err(suggest_degraded)? };
+        let mut committed = if options.allow_degraded { committed? } else { committed.map_err(suggest_degraded)? };
         self.key_cache().remove(name);
         let enforcement = committed.enforcement.take();
         // One node could pass a staged version off as active. A majority's answer also retires the old version in this process.

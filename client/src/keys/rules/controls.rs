@@ -8,7 +8,6 @@ use symbolon_protocol::id::{KeyVersion, Name, NodeId};
 use symbolon_protocol::internal::seats::SeatHistory;
 use symbolon_protocol::request::{KeyCommand, VersionSelector};
 use symbolon_protocol::state::controls::ControlsView;
-use symbolon_protocol::state::view::VersionView;
 
 use crate::base::error::Error;
 use crate::keys::lifecycle::states::KeyChange;
@@ -74,10 +73,7 @@ impl Client {
     /// The history of the seats of each version that has them.
     #[doc(hidden)]
     pub async fn seats(&self, key: &VerifiedKey) -> Result<BTreeMap<KeyVersion, SeatHistory>, Error> {
-        let has_seats = |version: &VersionView| {
-            key.any_certified(version.number).is_some_and(|certified| certified.core.seats().is_some())
-        };
-        if !key.view.versions.iter().any(has_seats) {
+        if !key.view.versions.iter().any(|version| key.has_seats(version.number)) {
             return Ok(BTreeMap::new());
         }
         let request = self.prepare_for(KeyCommand::ShowSeats, key.view.id, VersionSelector::All)?;

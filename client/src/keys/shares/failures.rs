@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::NodeId;
+use symbolon_protocol::internal::seats::WHOLE_ROSTER;
 use symbolon_protocol::state::records::AttemptRecord;
 
 use crate::base::error::Error;
@@ -27,9 +28,9 @@ pub(crate) fn faults<'a>(
     (said.join("; "), names(&culprits))
 }
 
-/// Points to the degraded form of an operation that failed for lack of nodes.
+/// Points to the degraded form of an operation that failed for lack of nodes, if it has one.
 pub(crate) fn suggest_degraded(error: Error) -> Error {
-    if error.code() != ErrorCode::RosterUnreachable {
+    if error.code() != ErrorCode::RosterUnreachable || error.details().contains_key(WHOLE_ROSTER) {
         return error;
     }
     error.with_hint(

@@ -115,9 +115,9 @@ impl Client {
         let holders = self.holders_now(key, shown).await?;
         let absent = self.absent(absent, &holders.roster).await?;
         let plan = RosterPlan { roster: holders.roster, spares: Vec::new(), threshold: holders.threshold };
-        let has_seats = key.any_certified(shown.number).is_some_and(|certified| certified.core.seats().is_some());
+
         let checked = self.check_parties(key, shown.number, &plan, &absent).map_err(Error::from);
-        if has_seats {
+        if key.has_seats(shown.number) {
             checked?
         } else {
             checked.map_err(suggest_degraded)?
@@ -170,8 +170,8 @@ impl Client {
         let (key, number) = self.target(name, version).await?;
         let shown = key.view.version(number).ok_or_else(|| no_version(name, number))?;
         let holders = self.holders_now(&key, shown).await?;
-        let has_seats = key.any_certified(number).is_some_and(|certified| certified.core.seats().is_some());
-        let threshold = options.threshold.or(has_seats.then(|| holders.threshold.get()));
+
+        let threshold = options.threshold.or(key.has_seats(number).then(|| holders.threshold.get()));
         let options = PlanOptions { threshold, ..options.clone() };
         Ok(roster::plan_move(&holders, &self.membership_for(&options).await.members, &options)?)
     }
@@ -310,7 +310,7 @@ impl Client {
             return Err(self.too_few(ErrorCode::BelowThreshold, &message, (present(holders), threshold.get()), absent));
         }
         let n = plan.roster.len();
-        let seated = key.any_certified(version).filter(|certified| certified.core.seats().is_some());
+        let seated = key.any_certified(version).filter(|_| key.has_seats(version));
         let writers = seated.map_or(0, |certified| certified.core.holders_needed().to_write);
         let needed = plan.roster.len().min(writers.max(plan.threshold.get() + 1));
         let reached = present(&plan.roster);

@@ -10,6 +10,7 @@ use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::fresh::{Placed, Report};
 use symbolon_protocol::generate::FaultKind;
 use symbolon_protocol::id::{KeyId, KeyVersion, NodeId};
+use symbolon_protocol::internal::seats::{gives_seats, needs_whole_roster};
 use symbolon_protocol::internal::strict::Vouchers;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::outcome::Outcome;
@@ -218,7 +219,9 @@ impl<P: Platform> Committer<P> {
         }
         let names: Vec<String> = down.into_iter().map(|node| self.members.name_of(node)).collect();
         let message = format!("nodes of the roster cannot be reached: {}", names.join(", "));
-        Err(Refusal::new(ErrorCode::RosterUnreachable, message).with("unreachable", Detail::List(names)))
+        let refusal = Refusal::new(ErrorCode::RosterUnreachable, message).with("unreachable", Detail::List(names));
+        let has_seats = gives_seats(&self.cx.tables(), body, plan).or_stop(&self.cx)?;
+        Err(if has_seats { needs_whole_roster(refusal) } else { refusal })
     }
 
     async fn await_certificate(&self, key: KeyId, version: KeyVersion) -> Result<KeyView, Refusal> {

@@ -7,12 +7,12 @@ use super::degraded::Placement;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{KeyId, KeyVersion, NodeId, Threshold};
 use crate::base::table::{StoreFault, Tables, Transaction, read};
-use crate::command::request::check_post_quantum;
+use crate::command::request::{Command, RequestBody, check_post_quantum};
 use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::CertificateCore;
 use crate::model::pieces::Pieces;
 use crate::model::roster::RosterPlan;
-use crate::model::seats::{QuantumThreshold, Seats};
+use crate::model::seats::{QuantumThreshold, Seats, needs_whole_roster};
 use crate::model::settings::Setting;
 use crate::sharing::generate::PrfKeys;
 use crate::state::cluster::{settings, strict};
@@ -67,27 +67,61 @@ fn chosen_threshold(tables: &impl Tables, key: &KeyRecord) -> Result<Option<u8>,
     key.current.map_or(Ok(None), |current| read(tables, &schema::quantum_threshold(&key.id, current)))
 }
 
-/// The quantum threshold of a key's next version, if nobody has chosen one. It is no lower than before, follows the
-/// key's parent as far as the shape allows, and in a strict cluster is at least the automatic one.
-fn inherited_threshold(
-    tables: &impl Tables,
-    key: &KeyRecord,
-    threshold: Threshold,
-    nodes: usize,
-) -> Result<u8, StoreFault> {
-    let mut tolerance = current_tolerance(tables, key)?;
-    let mut is_automatic = strict::is_strict(tables)?;
-    if let Some(parent) =
-        key.parent.map(|id| read::<KeyRecord>(tables, &schema::key_record(&id))).transpose()?.flatten()
-    {
-        tolerance =
-            tolerance.max(current_tolerance(tables, &parent)?.min(Seats::highest_tolerance(threshold, nodes, 0)));
-        is_automatic &= chosen_threshold(tables, &parent)?.is_none();
+/// What decides the quantum threshold of a key's next version.
+struct Succession<'a> {
+    /// The key, unless it is yet to be created.
+    key: Option<&'a KeyRecord>,
+    parent: Option<KeyId>,
+    asked: Option<QuantumThreshold>,
+}
+
+impl Succession<'_> {
+    /// The quantum threshold that is chosen by number, now or for the current version.
+    fn chosen(&self, tables: &impl Tables) -> Result<Option<u8>, StoreFault> {
+        match self.asked {
+            Some(QuantumThreshold::Holders(count)) => Ok(Some(count)),
+            Some(QuantumThreshold::Auto) => Ok(None),
+            None => self.key.map_or(Ok(None), |key| chosen_threshold(tables, key)),
+        }
     }
-    if is_automatic {
-        tolerance = tolerance.max(Seats::highest_tolerance(threshold, nodes, 1));
+
+    /// The quantum threshold for a shape. If nobody has chosen one, it is no lower than before, follows the key's
+    /// parent as far as the shape allows, and in a strict cluster is at least the automatic one.
+    fn wanted(&self, tables: &impl Tables, threshold: Threshold, nodes: usize) -> Result<QuantumThreshold, StoreFault> {
+        if let Some(wanted) = self.asked.or(self.chosen(tables)?.map(QuantumThreshold::Holders)) {
+            return Ok(wanted);
+        }
+        let mut tolerance = self.key.map_or(Ok(0), |key| current_tolerance(tables, key))?;
+        let mut is_automatic = strict::is_strict(tables)?;
+        if let Some(parent) =
+            self.parent.map(|id| read::<KeyRecord>(tables, &schema::key_record(&id))).transpose()?.flatten()
+        {
+            tolerance =
+                tolerance.max(current_tolerance(tables, &parent)?.min(Seats::highest_tolerance(threshold, nodes, 0)));
+            is_automatic &= chosen_threshold(tables, &parent)?.is_none();
+        }
+        if is_automatic {
+            tolerance = tolerance.max(Seats::highest_tolerance(threshold, nodes, 1));
+        }
+        Ok(QuantumThreshold::Holders(tolerance + 1))
     }
-    Ok(tolerance + 1)
+}
+
+/// Whether the version that a request would generate on `plan` gets seats, and so is never generated degraded.
+///
+/// # Errors
+/// [`StoreFault`] when the tables cannot be read.
+pub fn gives_seats(tables: &impl Tables, body: &RequestBody<Command>, plan: &RosterPlan) -> Result<bool, StoreFault> {
+    let record = |id: Option<KeyId>| id.map_or(Ok(None), |id| read::<KeyRecord>(tables, &schema::key_record(&id)));
+    let key = record(body.key)?;
+    let (purpose, parent) = match (body.action.creates_key(), &key) {
+        (Some(new), _) => (new.kind.purpose(), record(new.parent)?.map(|named| named.parent.unwrap_or(named.id))),
+        (None, Some(key)) => (key.id.purpose(), key.parent),
+        (None, None) => return Ok(false),
+    };
+    let succession = Succession { key: key.as_ref(), parent, asked: body.action.quantum_threshold() };
+    let wanted = succession.wanted(tables, plan.threshold, plan.roster.len())?;
+    Ok(purpose.can_be_post_quantum() && wanted.resolve(plan.threshold, plan.roster.len()).is_ok_and(|count| count > 1))
 }
 
 /// The seats of a version that is yet to be generated.
@@ -112,15 +146,8 @@ impl SeatPlan {
         }
         let threshold = placement.plan.threshold;
         let nodes = placement.intended_holders();
-        let chosen = match asked {
-            Some(QuantumThreshold::Holders(count)) => Some(count),
-            Some(QuantumThreshold::Auto) => None,
-            None => chosen_threshold(tables, key)?,
-        };
-        let wanted = match asked.or(chosen.map(QuantumThreshold::Holders)) {
-            Some(wanted) => wanted,
-            None => QuantumThreshold::Holders(inherited_threshold(tables, key, threshold, nodes)?),
-        };
+        let succession = Succession { key: Some(key), parent: key.parent, asked };
+        let wanted = succession.wanted(tables, threshold, nodes)?;
         let of_key = |refusal: Refusal| Refusal::new(refusal.code, format!("key `{}`: {}", key.name, refusal.message));
         let seats = Seats::new(nodes, wanted.resolve(threshold, nodes).map_err(of_key)? - 1);
         if seats.is_some() && !placement.awaited.is_empty() {
@@ -129,9 +156,9 @@ impl SeatPlan {
                 Vec::from_iter(placement.awaited.iter().map(|node| seats::name_of(&members, *node))).join(", ");
             let message =
                 format!("a version of key `{}` with seats needs its whole roster, and lacks {absent}", key.name);
-            return refuse(ErrorCode::RosterUnreachable, message);
+            return Err(needs_whole_roster(Refusal::new(ErrorCode::RosterUnreachable, message)).into());
         }
-        Ok(Self { seats, chosen })
+        Ok(Self { seats, chosen: succession.chosen(tables)? })
     }
 }
 

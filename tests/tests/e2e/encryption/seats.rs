@@ -85,6 +85,7 @@ async fn a_strict_cluster_of_five_writes_with_four_reads_with_three_and_keeps_se
         sh.fails(4, "node5", &command).says("or name another roster");
         sh.fails(4, "needs its whole roster, and lacks node5", &format!("{command} --allow-degraded"));
     }
+    sh.fails(4, "--allow-degraded goes on", "symbolon key rotate low");
 
     cluster.stop(4);
     cluster.wait_ready();
@@ -153,7 +154,7 @@ fn no_node_gets_a_second_seat_and_one_command_follows_a_loss() {
 
     sh.ok("symbolon key rotate other --roster node1,node3,node5; symbolon key revoke other --version 1 --reason moved
         symbolon key destroy other --version 1 --confirm other");
-    sh.fails(5, "until a new node has its seat: data, tokens", "symbolon member remove node4 --lost");
+    sh.fails(5, "until the node is replaced: data, tokens", "symbolon member remove node4 --lost");
     sh.ok("symbolon member remove node4 --lost --confirm node4")
         .says("needs fewer holders, even after a resharing: data, tokens.");
     assert_eq!(versions(&sh, "data")[0]["seats"]["margin"], 1);

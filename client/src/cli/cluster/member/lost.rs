@@ -64,7 +64,7 @@ pub(super) async fn check_loss(
         format!("data would be lost for good, with too few holders left for a version of: {}", first_of(data.iter()))
     });
     let stalls = (!stalled.is_empty()).then(|| {
-        format!("these keys would not encrypt or derive until a new node has its seat: {}", first_of(stalled.iter()))
+        format!("these keys would not encrypt or derive until the node is replaced: {}", first_of(stalled.iter()))
     });
     let given_up = if loses.is_some() { "its shares and that data" } else { "its shares" };
     let reasons: Vec<String> = answers.into_iter().chain(ends).chain(loses).chain(stalls).collect();

@@ -2,10 +2,12 @@
 //!
 //! The plan is kept nowhere: it is the time at which it began. A key whose current version is older is still to be rotated.
 
+use std::collections::BTreeSet;
+
 use futures::stream::{self, StreamExt as _};
-use symbolon_client::QuantumThreshold;
 use symbolon_client::{
-    Client, Error, KeyClass, KeyOrigin, KeyPurpose, KeySuite, Name, PlanOptions, RotateOptions, VerifiedKey, now_ms,
+    Client, Error, KeyClass, KeyOrigin, KeyPurpose, KeySuite, Name, PlanOptions, QuantumThreshold, RotateOptions,
+    VerifiedKey, now_ms,
 };
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::fresh::Enforced;
@@ -22,7 +24,6 @@ use crate::cli::common::seats;
 use crate::cli::common::{holders, keys, parse, post_quantum};
 use crate::cli::data::secret::rewrap::{self, Moved};
 use crate::cli::keys::{earlier, json};
-use std::collections::BTreeSet;
 
 /// Keys that are rotated at once, unless the user says otherwise.
 const PARALLEL: u8 = 4;
@@ -149,12 +150,13 @@ impl Settings {
     }
 
     /// Why a key's next version cannot have the quantum threshold that is asked for, or that it inherits.
-    fn obstacle(self, client: &Client, key: &VerifiedKey) -> Option<String> {
+    async fn obstacle(self, client: &Client, key: &VerifiedKey) -> Option<String> {
         let core = &key.any_current()?.core;
         let inherited = core.seats().and_then(|_| core.holders_needed().to_attack_without_curve.try_into().ok());
         let wanted = self.options.quantum_threshold.or(inherited.map(QuantumThreshold::Holders))?;
-        let holders = core.roster.len().min(client.members().members.len());
-        Some(wanted.resolve(core.threshold, holders).err()?.message)
+        // The rotation itself reports a plan that fails.
+        let plan = client.plan_rotation(key, &PlanOptions::default()).await.ok()?;
+        Some(wanted.resolve(plan.threshold, plan.roster.len()).err()?.message)
     }
 
     /// Whether a version has the quantum threshold that is asked for, if any is.
@@ -233,8 +235,10 @@ pub(super) async fn run(context: &Context, many: Many, options: RotateOptions) -
             };
         }
     }
-    for (key, obstacle) in found.iter().filter_map(|key| Some((key, settings.obstacle(&client, key)?))) {
-        if let Some((_, step)) = plan.iter_mut().find(|(name, step)| *name == key.view.name && *step == Step::Pending) {
+    for key in &found {
+        if let Some((_, step)) = plan.iter_mut().find(|(name, step)| *name == key.view.name && *step == Step::Pending)
+            && let Some(obstacle) = settings.obstacle(&client, key).await
+        {
             *step = Step::Failed(obstacle);
         }
     }
