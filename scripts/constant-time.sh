@@ -10,7 +10,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 command -v valgrind >/dev/null || { printf 'valgrind is not installed\n' >&2 && exit 1; }
 reports=$PWD/target/constant-time
 mkdir -p "$reports"
-programs=$(cargo test --locked --profile constant-time -p symbolon-protocol -p symbolon-dkls --lib --no-run \
+programs=$(cargo test --locked --profile constant-time -p symbolon-protocol -p symbolon-dkls -p symbolon-mithril --lib --no-run \
   --message-format json-render-diagnostics | sed -n 's/.*"executable":"\([^"]*\)".*/\1/p')
 status=0
 while read -r program; do
