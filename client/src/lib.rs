@@ -138,7 +138,7 @@ pub use symbolon_protocol::request::{
     ClassRules, DataGrant, DataRole, EarlierSigning, EarlierVersions, KeyClass, KeyPolicy, Planned, Quorum,
 };
 pub use symbolon_protocol::request::{HoldersNeeded, QuantumThreshold, RemovedClient, Suspension};
-pub use symbolon_protocol::suite::{KeySuite, RsaScheme, RsaSize, TaprootTweak, VerifyingKey};
+pub use symbolon_protocol::suite::{KeySuite, MlDsaContext, RsaScheme, RsaSize, TaprootTweak, VerifyingKey};
 
 // Shared with the command line and the agent. Any release may change these.
 #[doc(hidden)]

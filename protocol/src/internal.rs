@@ -79,8 +79,20 @@ pub mod seats {
     pub use crate::model::seats::{HAS_THRESHOLD, TooFewSeats, WHOLE_ROSTER, needs_whole_roster};
     pub use crate::sharing::escrow::dealing::dealers_needed;
     pub use crate::state::keys::post_quantum::{can_keep_seats, gives_seats};
+    pub use crate::state::shares::redistributions::min_holders;
     pub use crate::state::shares::seats::SeatHistory;
     pub use crate::state::view::margins::{WriteMargin, WriteMargins};
+}
+
+/// Threshold ML-DSA.
+pub mod ml_dsa {
+    pub use symbolon_mithril::{Level, Shape};
+
+    pub use crate::model::suite::ml_dsa::{MU_BYTES, check_shape};
+    pub use crate::schemes::multiparty::mithril::{
+        ATTEMPTS_PER_SIGNATURE, ATTEMPTS_PER_VERSION, Moment, nonces_per_attempt,
+    };
+    pub use crate::state::keys::ml_dsa::is_trusted;
 }
 
 /// The search of usage logs and of the history.
@@ -100,6 +112,7 @@ pub mod session {
     pub use crate::schemes::multiparty::rsa::RsaJob;
     pub use crate::schemes::multiparty::rsa::partials::{Combined, Partials};
     pub use crate::schemes::multiparty::selection::Pairs;
+    pub use crate::schemes::multiparty::verification::Verification;
     pub use crate::state::signing::bans_lifted_at;
 }
 
@@ -139,9 +152,10 @@ pub mod import {
 pub mod rsa_generation {
     pub use crate::api::generation::GenerationStatus;
     pub use crate::holder::dealing::attempt::Workload;
-    pub use crate::holder::dealing::rsa::RsaMessage;
+    pub use crate::holder::dealing::seeded::RoundMessage;
     pub use crate::model::suite::rsa::size::HIGHEST_THRESHOLD;
-    pub use crate::sharing::rsa_generation::party::{Next, Outgoing, Party, Round};
+    pub use crate::sharing::replicated::Outgoing;
+    pub use crate::sharing::rsa_generation::party::{Next, Party, Round};
     pub use crate::sharing::rsa_generation::{Fault, Generated, MESSAGE_BYTES, Terms};
     pub use crate::state::keys::rsa_jobs::{RsaGeneration, RsaProgress, generation, staged_size};
 }

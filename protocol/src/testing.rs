@@ -103,3 +103,12 @@ pub(crate) fn active_key(
     };
     (key, version)
 }
+
+/// A file of `tests/vectors`. With `SYMBOLON_RECORD=1` it is first written with `current`.
+pub(crate) fn published_vector(file: &str, current: &serde_json::Value) -> serde_json::Value {
+    let path = format!("{}/tests/vectors/{file}", env!("CARGO_MANIFEST_DIR"));
+    if std::env::var_os("SYMBOLON_RECORD").is_some() {
+        std::fs::write(&path, format!("{current:#}\n")).unwrap();
+    }
+    serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap()
+}

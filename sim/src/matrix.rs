@@ -113,6 +113,7 @@ const PROMISES: &[Promise] = &[
     scenario("client: the right to decrypt opens no secret", Scenario::SharedDomain),
     scenario("co-signer: no session message without a durable record of it", Scenario::EarlySessionSync),
     scenario("coordinator: no RSA partial without a durable record of it", Scenario::EarlyRsaSync),
+    scenario("co-signer: no ML-DSA response without a durable record of it", Scenario::EarlyMlDsaSync),
     scenario("co-signer: every session has fresh nonces", Scenario::StuckSessionEntropy),
     scenario("co-signer: gets nothing after a failed check of ECDSA", Scenario::ForgetsBans),
     scenario("co-signer: gets nothing after a revocation is enforced", Scenario::LostRevocation),

@@ -128,7 +128,7 @@ impl Generator {
 
     pub(super) async fn prepare(&self, plan: RosterPlan, template: Template) -> Result<Prepared, Error> {
         let NewKeys { backup, allow_degraded, .. } = self.settings;
-        let mut new = NewKey::new(plan);
+        let mut new = NewKey::for_suite(plan, template.suite);
         new.tags = template.tags;
         new.policy.rotate_every_ms = template.rotate_every_ms;
         new.policy.content = template.payloads;
@@ -139,7 +139,7 @@ impl Generator {
         };
         let mut options = CreateOptions::default();
         options.rsa_size = template.rsa_size;
-        options.allow_degraded = allow_degraded && template.rsa_size.is_none();
+        options.allow_degraded = allow_degraded && template.rsa_size.is_none() && !template.suite.is_ml_dsa();
         if self.client.supports_deletion().await? {
             options.deletion = template.deletion;
             options.no_backup = !backup;
@@ -151,7 +151,7 @@ impl Generator {
     /// Creates a key of any suite but RSA, which takes [`Generator::begin`].
     pub(crate) async fn create(&self, name: &Name, template: Template) -> Result<Key, Error> {
         let kind = KeyKind::new(template.purpose, template.suite);
-        let plan = self.client.plan(name, &self.plan_options()).await?;
+        let plan = self.client.plan_for(name, template.suite, &self.plan_options()).await?;
         let Prepared { client, new, options, note } = self.prepare(plan, template).await?;
         let created = changing(client.create_key_with(name, kind, new, options)).await?;
         tracing::info!(request = %created.request_id, "created key `{name}`, {note}");
@@ -199,7 +199,7 @@ impl Generator {
         let name = key.name();
         let plan = self.client.plan_rotation(key, &PlanOptions::default()).await?;
         let mut options = symbolon_client::RotateOptions::default();
-        options.allow_degraded = self.settings.allow_degraded;
+        options.allow_degraded = self.settings.allow_degraded && !key.suite().is_ml_dsa();
         usable(changing(self.client.rotate_key_with(name, plan, options)).await?.key)
     }
 

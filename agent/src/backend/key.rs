@@ -8,6 +8,7 @@ use symbolon_client::{
 };
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
+use symbolon_protocol::internal::ml_dsa::MU_BYTES;
 use symbolon_protocol::internal::{Algorithm, EcdsaCurve};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::request::VersionSelector;
@@ -32,9 +33,14 @@ pub(crate) struct Input<'a> {
 }
 
 impl<'a> Input<'a> {
-    /// Fails with the length that a digest should have: that of the scheme's hash, or of SHA-256.
-    pub(crate) fn new(data: &'a [u8], is_digest: bool, scheme: Option<RsaScheme>) -> Result<Self, usize> {
-        let length = scheme.unwrap_or_default().digest_bytes();
+    /// Fails with the length that a digest should have: that of μ for ML-DSA, or of the scheme's hash, or of SHA-256.
+    pub(crate) fn new(
+        suite: KeySuite,
+        data: &'a [u8],
+        is_digest: bool,
+        scheme: Option<RsaScheme>,
+    ) -> Result<Self, usize> {
+        let length = if suite.is_ml_dsa() { MU_BYTES } else { scheme.unwrap_or_default().digest_bytes() };
         if is_digest && data.len() != length { Err(length) } else { Ok(Self { data, is_digest, scheme }) }
     }
 
@@ -74,6 +80,7 @@ pub(crate) enum SigningAlgorithm {
     Ed25519,
     Ecdsa,
     Rsa,
+    MlDsa,
 }
 
 impl SigningAlgorithm {
@@ -83,6 +90,7 @@ impl SigningAlgorithm {
             // A curve that is listed here also needs its names in the AWS and Google APIs.
             Algorithm::Ecdsa(EcdsaCurve::P256 | EcdsaCurve::Secp256k1) => Some(Self::Ecdsa),
             Algorithm::Rsa => Some(Self::Rsa),
+            Algorithm::MlDsa(_) => Some(Self::MlDsa),
             Algorithm::Bip340 | Algorithm::Ed25519MlDsa65 => None,
         }
     }

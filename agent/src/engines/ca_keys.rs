@@ -55,9 +55,10 @@ impl From<Key> for CaKey {
     }
 }
 
-/// Whether a curve is as strong as `key_bits` asks. One of 256 bits is as strong as RSA with 3072.
+/// Whether a curve is as strong as `key_bits` asks. One of 256 bits is as strong as RSA with 3072. For ML-DSA,
+/// `key_bits` has already chosen the suite.
 pub(super) fn fits_curve(suite: Option<KeySuite>, bits: i64) -> bool {
-    suite == Some(KeySuite::Ed25519) || [0, 256, 2048, 3072].contains(&bits)
+    suite.is_some_and(|suite| suite == KeySuite::Ed25519 || suite.is_ml_dsa()) || [0, 256, 2048, 3072].contains(&bits)
 }
 
 fn template(suite: KeySuite, payloads: ContentRule) -> Template {

@@ -134,6 +134,7 @@ impl Import<'_> {
                     base if base.rsa_generation_threshold().is_some() => {
                         "a generated RSA key, which needs state version 5"
                     }
+                    base if base.key.suite().is_ml_dsa() => "an ML-DSA key, which needs state version 5",
                     base if base.has_seating() => "a key with seats, which needs state version 5",
                     _ if self.is_upgraded => continue,
                     base if base.is_post_quantum() => "post-quantum",
@@ -393,7 +394,8 @@ impl Client {
                 Ok(core) if ready.len() == core.roster.len() => activations.push((core, ready)),
                 _ if accused.len() > known => {}
                 Ok(core) if core.is_post_quantum() => {
-                    let message = format!("the handovers do not yield the PRF key of {what}, so one of them is false");
+                    let pieces = if core.key.suite().is_ml_dsa() { "pieces" } else { "PRF key" };
+                    let message = format!("the handovers do not yield the {pieces} of {what}, so one of them is false");
                     return Err(Error::new(ErrorCode::VerificationFailed, message).with_hint(
                         "repeat the command with the handovers of other dealers, leaving out one at a time",
                     ));

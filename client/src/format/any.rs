@@ -9,6 +9,7 @@ use ssh_key::public::{EcdsaPublicKey, Ed25519PublicKey, KeyData, RsaPublicKey};
 use ssh_key::{Algorithm, EcdsaCurve, HashAlg, Mpint};
 use symbolon_files::secret::contains_secret;
 use symbolon_files::{public_key, text};
+use symbolon_protocol::internal::ml_dsa::Level;
 use symbolon_protocol::internal::{Algorithm as Signing, EcdsaCurve as Curve};
 use symbolon_protocol::suite::{KeySuite, RsaScheme, VerifyingKey, quorum};
 use symbolon_protocol::wire;
@@ -87,6 +88,10 @@ pub fn to_jwk(key: &VerifyingKey, kid: &str) -> Result<String, FormatError> {
         let [n, e] = [key.as_bytes(), &VerifyingKey::RSA_EXPONENT].map(|number| URL_SAFE_NO_PAD.encode(number));
         return Ok(public::jwk(&[("kty", "RSA"), ("n", &n), ("e", &e)], kid));
     }
+    if let (true, [algorithm]) = (key.suite().is_ml_dsa(), key.suite().jws_algorithms()) {
+        let encoded = URL_SAFE_NO_PAD.encode(key.as_bytes());
+        return Ok(public::jwk(&[("kty", "AKP"), ("alg", algorithm), ("pub", &encoded)], kid));
+    }
     let curve = key.suite().spec().jwk_curve.ok_or_else(|| unnamed("JWK", key))?;
     let point = key.uncompressed();
     let [x, y] = [1..33, 33..65].map(|range| URL_SAFE_NO_PAD.encode(point.get(range).unwrap_or_default()));
@@ -107,7 +112,7 @@ pub fn to_ssh(key: &VerifyingKey) -> Result<KeyData, FormatError> {
                 [key.as_bytes(), &VerifyingKey::RSA_EXPONENT].map(|number| Mpint::from_positive_bytes(number).ok());
             n.zip(e).map(|(n, e)| RsaPublicKey { e, n }.into())
         }
-        Signing::Ecdsa(Curve::Secp256k1) | Signing::Bip340 | Signing::Ed25519MlDsa65 => None,
+        Signing::Ecdsa(Curve::Secp256k1) | Signing::Bip340 | Signing::Ed25519MlDsa65 | Signing::MlDsa(_) => None,
     };
     data.ok_or_else(|| unnamed("SSH", key))
 }
@@ -123,7 +128,9 @@ pub fn to_ssh_signature(key: &VerifyingKey, signature: &[u8]) -> Result<ssh_key:
         Signing::Ecdsa(_) => {
             signature.chunks(32).map(number).collect::<Option<Vec<_>>>().map(|numbers| numbers.concat())
         }
-        Signing::Ed25519 | Signing::Bip340 | Signing::Ed25519MlDsa65 | Signing::Rsa => Some(signature.to_vec()),
+        Signing::Ed25519 | Signing::Bip340 | Signing::Ed25519MlDsa65 | Signing::Rsa | Signing::MlDsa(_) => {
+            Some(signature.to_vec())
+        }
     };
     let algorithm = match RsaScheme::of_pkcs1_signature(key, signature) {
         Some(RsaScheme::Pkcs1Sha256) => Algorithm::Rsa { hash: Some(HashAlg::Sha256) },
@@ -213,7 +220,12 @@ fn from_jwk(text: &str) -> Option<VerifyingKey> {
     let member = |name| jwk.get(name).and_then(Value::as_str);
     let number = |name| URL_SAFE_NO_PAD.decode(member(name)?.trim_end_matches('=')).ok();
     match member("kty") {
-        _ if member("d").is_some() => None,
+        _ if member("d").or(member("priv")).is_some() => None,
+        Some("AKP") => {
+            let named = [member("alg")?];
+            let suite = KeySuite::KNOWN.iter().find(|suite| suite.is_ml_dsa() && suite.jws_algorithms() == named)?;
+            VerifyingKey::from_bytes(*suite, &number("pub")?).ok()
+        }
         Some("RSA") => from_rsa(&number("n")?, &number("e")?),
         _ => {
             let curve = member("crv")?;
@@ -262,7 +274,7 @@ impl From<ParsedSignature> for AnySignature {
     }
 }
 
-/// Like [`parse_signature`]; also reads ECDSA in DER, RSA, either in SSHSIG, and hybrid signatures.
+/// Like [`parse_signature`]; also reads ECDSA in DER, RSA, either in SSHSIG, hybrid signatures and ML-DSA.
 ///
 /// # Errors
 /// As [`parse_signature`].
@@ -272,8 +284,9 @@ pub fn parse_any_signature(input: &[u8]) -> Result<AnySignature, FormatError> {
         let digits = text.replace(['\n', '='], "").replace('-', "+").replace('_', "/");
         let forms = [Some(input.to_vec()), hex::decode(&digits).ok(), STANDARD_NO_PAD.decode(&digits).ok()];
         let forms = || forms.iter().flatten();
-        let plain =
-            forms().find(|bytes| is_der(bytes) || is_hybrid(bytes)).or_else(|| forms().find(|bytes| is_rsa(bytes)));
+        let plain = forms()
+            .find(|bytes| is_der(bytes) || is_hybrid(bytes))
+            .or_else(|| forms().find(|bytes| is_rsa_or_ml_dsa(bytes)));
         from_sshsig(&text).or_else(|| Some(AnySignature { bytes: plain?.clone(), ssh: None })).ok_or(error)
     })
 }
@@ -287,8 +300,15 @@ fn is_hybrid(bytes: &[u8]) -> bool {
 }
 
 /// Text of the same length is an encoding of something else.
-fn is_rsa(bytes: &[u8]) -> bool {
-    (256..=512).contains(&bytes.len()) && text::decode(bytes).is_err()
+fn is_rsa_or_ml_dsa(bytes: &[u8]) -> bool {
+    ((256..=512).contains(&bytes.len()) || has_ml_dsa_length(bytes)) && text::decode(bytes).is_err()
+}
+
+/// Whether a signature is as long as those of an ML-DSA suite.
+#[doc(hidden)]
+#[must_use]
+pub fn has_ml_dsa_length(signature: &[u8]) -> bool {
+    Level::ALL.iter().any(|level| level.signature_bytes() == signature.len())
 }
 
 fn from_sshsig(text: &str) -> Option<AnySignature> {

@@ -90,8 +90,8 @@ pub fn in_requests(messages: Vec<Vec<u8>>) -> Vec<Vec<Vec<u8>>> {
     in_requests_for(KeySuite::Ed25519, messages)
 }
 
-/// Like [`in_requests`], for a key of any suite, at any state version. A request has one message for ECDSA, and eight
-/// for `ed25519-mldsa65` and RSA.
+/// Like [`in_requests`], for a key of any suite, at any state version. A request has one message for ECDSA, four
+/// for ML-DSA, and eight for `ed25519-mldsa65` and RSA.
 #[must_use]
 pub fn in_requests_for(suite: KeySuite, messages: Vec<Vec<u8>>) -> Vec<Vec<Vec<u8>>> {
     split(messages, messages_per_request(suite))

@@ -7,9 +7,10 @@ use symbolon_protocol::certificate::KeyCertificate;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{Epoch, KeyId, KeyVersion, Name, NodeId, RequestId};
 use symbolon_protocol::identity::{PublicKey, Signature, verify_batch};
+use symbolon_protocol::internal::session::Verification;
 use symbolon_protocol::request::{Action, MessageDigest, VersionSelector};
-use symbolon_protocol::suite::{KeySuite, RsaScheme, TaprootTweak, VerifyingKey};
-use symbolon_protocol::{limits, multiparty, payload};
+use symbolon_protocol::suite::{KeySuite, MlDsaContext, VerifyingKey};
+use symbolon_protocol::{limits, payload};
 use symbolon_rpc::v1;
 
 use crate::base::error::Error;
@@ -121,7 +122,7 @@ impl Client {
     }
 
     /// Like [`Client::sign_digest`], for as many digests as a request takes. For RSA, their hash is that of
-    /// [the scheme](Client::with_rsa_scheme).
+    /// [the scheme](Client::with_rsa_scheme). For ML-DSA, each is [μ](MlDsaContext::digest).
     ///
     /// # Errors
     /// As [`Client::sign_digest`].
@@ -178,6 +179,8 @@ impl Client {
         // If the node lied about it, the holders refuse.
         let signs = if wanted == Wanted::Digest { payload::DIGEST } else { key.view.policy.content.name() };
         suite.check_signs(signs)?;
+        // Nodes of earlier releases would ignore a context.
+        MlDsaContext::of_request(self.context())?.check_for(suite, signs)?;
         let signers = known.map_or(1, |known| known.core.threshold.get());
         let slow = suite.is_ecdsa().then(|| self.ecdsa_timeouts(signers));
         // A deadline that the caller chose stays.
@@ -275,9 +278,8 @@ impl Client {
             let asked = messages.len();
             return Err(bad(format!("returned {given} signatures for {asked} messages")));
         }
-        let public_key = TaprootTweak::apply(self.context(), certified.public_key.clone())?;
-        let scheme = public_key.rsa_bits().map(|_| RsaScheme::of_request(self.context())).transpose()?;
-        if !are_valid((&public_key, scheme), payload_type, messages, &reply.signatures) {
+        let verification = Verification::of_request(self.context(), certified.public_key.clone())?;
+        if !are_valid(&verification, payload_type, messages, &reply.signatures) {
             return Err(bad(format!("gives a signature that does not verify under version {version}")));
         }
         self.trust().note_served(&key.view.id, version);
@@ -285,7 +287,7 @@ impl Client {
             signatures: reply.signatures.iter().map(|signature| signature.to_vec()).collect(),
             key_id: key.view.id,
             version,
-            public_key,
+            public_key: verification.key,
             epoch,
             coordinator: node_id(reply.coordinator),
             holders: reply.holders.into_iter().filter_map(node_id).collect(),
@@ -309,18 +311,10 @@ impl Client {
 }
 
 /// Ed25519 signatures are verified together, which is faster.
-fn are_valid(
-    (key, scheme): (&VerifyingKey, Option<RsaScheme>),
-    payload_type: &str,
-    messages: &[Bytes],
-    signatures: &[Bytes],
-) -> bool {
-    let Some(key) = key.ed25519() else {
-        return messages.iter().zip(signatures).all(|(message, signature)| match scheme {
-            Some(scheme) if payload_type == payload::DIGEST => scheme.verifies_digest(key, message, signature),
-            Some(scheme) => scheme.verifies(key, message, signature),
-            None => multiparty::verifies(key, payload_type, message, signature),
-        });
+fn are_valid(verification: &Verification, payload_type: &str, messages: &[Bytes], signatures: &[Bytes]) -> bool {
+    let Some(key) = verification.key.ed25519() else {
+        let mut signed = messages.iter().zip(signatures);
+        return signed.all(|(message, signature)| verification.accepts(payload_type, message, signature));
     };
     let read = |bytes: &Bytes| bytes.as_ref().try_into().ok().map(Signature::from_bytes);
     signatures.iter().map(read).collect::<Option<Vec<_>>>().is_some_and(|signatures| {

@@ -6,7 +6,7 @@ use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::identity::{PublicKey, Signature};
 use symbolon_protocol::lifecycle::{Event, KeyState, Verdict, decide};
 use symbolon_protocol::state::view::VersionView;
-use symbolon_protocol::suite::{TaprootTweak, VerifyingKey};
+use symbolon_protocol::suite::{MlDsaContext, TaprootTweak, VerifyingKey};
 
 use crate::format::any::{AnySignature, in_either_encoding};
 use crate::format::{FormatError, ParsedSignature, Sshsig};
@@ -66,7 +66,7 @@ pub fn verifies_digest(key: &VerifyingKey, digest: &[u8; 32], signature: &[u8]) 
     verifies_any_digest(key, digest, signature)
 }
 
-/// Like [`verifies_digest`]; for RSA, the digest may also be of SHA-384 or SHA-512.
+/// Like [`verifies_digest`]; for RSA, the digest may also be of SHA-384 or SHA-512. For ML-DSA it is μ.
 #[must_use]
 pub fn verifies_any_digest(key: &VerifyingKey, digest: &[u8], signature: &[u8]) -> bool {
     in_either_encoding(key, signature, |signature| key.verifies_digest(digest, signature))
@@ -85,7 +85,7 @@ pub fn digest_signer(key: &VerifiedKey, digest: &[u8; 32], signature: &[u8]) -> 
     any_digest_signer(key, digest, signature)
 }
 
-/// Like [`digest_signer`]; for RSA, the digest may also be of SHA-384 or SHA-512.
+/// Like [`digest_signer`]; for RSA, the digest may also be of SHA-384 or SHA-512. For ML-DSA it is μ.
 #[must_use]
 pub fn any_digest_signer(key: &VerifiedKey, digest: &[u8], signature: &[u8]) -> Option<Signer<VerifyingKey>> {
     find_signer(key, |public_key| verifies_any_digest(public_key, digest, signature).then(|| public_key.clone()))
@@ -100,6 +100,17 @@ pub fn taproot_signer(
     signature: &[u8],
 ) -> Option<Signer<VerifyingKey>> {
     find_signer(key, |internal| tweak.output_key(internal).ok().filter(|output| verifies(output, message, signature)))
+}
+
+/// Like [`any_signer`], for an ML-DSA signature with a context.
+#[must_use]
+pub fn ml_dsa_signer(
+    key: &VerifiedKey,
+    context: &MlDsaContext,
+    message: &[u8],
+    signature: &[u8],
+) -> Option<Signer<VerifyingKey>> {
+    find_signer(key, |public_key| context.verifies(public_key, message, signature).then(|| public_key.clone()))
 }
 
 /// `verify` is given a version's public key, and returns the key under which the signature is valid.

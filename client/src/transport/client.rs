@@ -14,7 +14,7 @@ use symbolon_protocol::id::{KeyVersion, NodeId, RequestId};
 use symbolon_protocol::identity::{Identity, PublicKey};
 use symbolon_protocol::internal::approval::check_justification;
 use symbolon_protocol::request::VersionSelector;
-use symbolon_protocol::suite::{RsaScheme, TaprootTweak};
+use symbolon_protocol::suite::{MlDsaContext, RsaScheme, TaprootTweak};
 use symbolon_rpc::serve::STREAMED;
 use tokio::sync::SemaphorePermit;
 
@@ -413,6 +413,16 @@ impl Client {
         let mut context = self.context().clone();
         context.insert(RsaScheme::ATTRIBUTE.to_owned(), scheme.to_string());
         self.twin_with(context)
+    }
+
+    /// A handle on the same connections that signs with ML-DSA keys under a context. Keys of other suites refuse it,
+    /// unless it is empty.
+    #[must_use]
+    pub fn with_ml_dsa_context(&self, context: &MlDsaContext) -> Self {
+        let mut attributes = self.context().clone();
+        attributes.remove(MlDsaContext::ATTRIBUTE);
+        attributes.extend(context.attribute_value().map(|value| (MlDsaContext::ATTRIBUTE.to_owned(), value)));
+        self.twin_with(attributes)
     }
 
     pub(crate) const fn signing_version(&self) -> VersionSelector {

@@ -230,12 +230,15 @@ conditions! {
     /// The node cannot unseal one of its shares.
     SharesUnreadable = "shares_unreadable", Risk, "Condition", "shares", ClusterWarning "shares-unreadable",
         "check the disk and the slot file of NODE; `symbolon key refresh KEY` gives it a new share if enough other holders remain";
-    /// A P-256 key version has made so many signatures that it should be rotated.
+    /// A P-256 or ML-DSA key version has made so many signatures that it should be rotated.
     SharesWorn = "shares_worn", Risk, "Condition", "shares", ClusterWarning "shares-worn",
         "run `symbolon key rotate KEY`, and let no earlier version sign; a refresh does not help";
     /// A lost node had a seat of a version, so an attacker who breaks the curve needs fewer holders than before.
     SeatsLost = "seats_lost", Risk, "Condition", "keys", ClusterWarning "seats-lost",
         "run `symbolon key rotate --all --exposed`, move files and ciphertexts to the new versions, and delete the earlier ones";
+    /// A lost node had a seat of an ML-DSA key, so an attacker needs fewer holders than its threshold.
+    MlDsaSeatsLost = "ml_dsa_seats_lost", Risk, "Condition", "keys", ClusterWarning "ml-dsa-seats-lost",
+        "run `symbolon key rotate --all --exposed`, give verifiers the new public keys, and revoke the earlier versions";
     /// Lost nodes held every PRF key of a post-quantum version.
     PrfKeyExposed = "prf_key_exposed", Risk, "Condition", "keys", ClusterWarning "prf-key-exposed",
         "run `symbolon key rotate KEY` or `symbolon key rotate --all --exposed`, move the data to the new version, and delete \

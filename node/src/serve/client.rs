@@ -303,6 +303,7 @@ impl Verifiable {
         let suites: &[KeySuite] = match call.state_version {
             _ if !call.all_suites => &[KeySuite::Ed25519],
             ..=2 => &KeySuite::ALL,
+            // `includes` and `check_signer` find that clients before version 5 lack the extension of an ML-DSA key.
             3.. => KeySuite::KNOWN,
         };
         Self { suites, state_version: call.state_version }

@@ -16,8 +16,8 @@ use crate::crypto::merkle::Head;
 use crate::format::v1::genesis::{NewStore, StartCertificate};
 use crate::format::v1::outcome::Outcome;
 use crate::format::v1::signing::{Commitments, Round2, Shares};
-use crate::holder::dealing::RSA_CALL;
-use crate::holder::dealing::rsa::RsaMessage;
+use crate::holder::dealing::ROUND_CALL;
+use crate::holder::dealing::seeded::RoundMessage;
 use crate::holder::fresh::{Question, SignedPosition};
 use crate::model::suite::KeySuite;
 use crate::schemes::evaluate::envelope::HolderCall;
@@ -192,9 +192,9 @@ pub enum PeerCall {
     Envelope(HolderCall),
     /// The leader stops, and names its successor. The bytes are Raft's own structure, as in a [`RaftCall`].
     TransferLeadership(Bytes),
-    /// A message of an RSA key generation.
+    /// A message of the generation of an RSA or ML-DSA key.
     #[doc(hidden)]
-    RsaGeneration(RsaMessage),
+    GenerationRound(RoundMessage),
 }
 
 const EVALUATE: u8 = 50;
@@ -231,8 +231,8 @@ impl Wire for PeerCall {
                 TRANSFER_LEADERSHIP.put(w);
                 request.put(w);
             }
-            Self::RsaGeneration(message) => {
-                RSA_CALL.put(w);
+            Self::GenerationRound(message) => {
+                ROUND_CALL.put(w);
                 message.put(w);
             }
             Self::Tick => TICK.put(w),
@@ -249,14 +249,14 @@ impl Wire for PeerCall {
         }
     }
     fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        if !(EVALUATE..=RSA_CALL).any(|tag| r.starts_with(tag)) {
+        if !(EVALUATE..=ROUND_CALL).any(|tag| r.starts_with(tag)) {
             return WorkCall::take(r).map(Self::Work);
         }
         match u8::take(r)? {
             EVALUATE => Wire::take(r).map(Self::Evaluate),
             ENVELOPE => Wire::take(r).map(Self::Envelope),
             TRANSFER_LEADERSHIP => Wire::take(r).map(Self::TransferLeadership),
-            RSA_CALL => Wire::take(r).map(Self::RsaGeneration),
+            ROUND_CALL => Wire::take(r).map(Self::GenerationRound),
             TICK => Ok(Self::Tick),
             CAPACITY => Ok(Self::Capacity),
             SET_UP_PAIR => Wire::take(r).map(Self::SetUpPair),

@@ -36,7 +36,7 @@ pub fn signatures_of_call(
         | PeerCall::Capacity
         | PeerCall::SetUpPair(_)
         | PeerCall::TransferLeadership(_)
-        | PeerCall::RsaGeneration(_) => Vec::new(),
+        | PeerCall::GenerationRound(_) => Vec::new(),
     }))
 }
 

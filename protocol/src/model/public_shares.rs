@@ -11,8 +11,8 @@ pub(crate) struct PublicShares<G: Group> {
     pub(crate) public_key: G::Encoding,
     /// The verifying share of each node of the roster, in its order.
     pub(crate) shares: Vec<(NodeId, G::Encoding)>,
-    /// The rest of a hybrid public key, which [lists the holders' ML-DSA keys](super::suite::quorum). Empty for other
-    /// suites.
+    /// The rest of a hybrid public key, which [lists the holders' ML-DSA keys](super::suite::quorum), or all of an
+    /// ML-DSA public key. Empty for other suites.
     pub(crate) holder_keys: Vec<[u8; 32]>,
 }
 

@@ -1,6 +1,7 @@
 //! Seats: the fixed places among which a version's *pieces* are replicated (`docs/spec/seats.md`).
 //!
-//! A piece is a secret of 32 bytes that no refresh changes, such as a PRF key. There is one for each set of f seats,
+//! A piece is a secret of 32 bytes that no refresh changes, such as a PRF key or the seed of a part of an ML-DSA key.
+//! There is one for each set of f seats,
 //! and all the other seats hold it. So f seats together lack a piece, and any f+1 have them all.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -87,11 +88,12 @@ pub struct HoldersNeeded {
 }
 
 impl HoldersNeeded {
-    /// The numbers for a version of a key that protects data.
+    /// The numbers for a version.
     #[must_use]
     pub fn new(purpose: KeyPurpose, threshold: Threshold, quantum_threshold: usize) -> Self {
         let to_attack = threshold.get();
-        let to_write = to_attack + quantum_threshold.saturating_sub(1);
+        // A signature is verified, so no further holders have to confirm it.
+        let to_write = to_attack + if purpose.protects_data() { quantum_threshold.saturating_sub(1) } else { 0 };
         let to_read = if purpose == KeyPurpose::Derive { to_write } else { to_attack };
         Self { to_attack, to_attack_without_curve: quantum_threshold, to_write, to_read }
     }
@@ -167,6 +169,15 @@ impl Seats {
         self.pieces()
             .zip(starts)
             .filter_map(move |(lacking, start)| PartySet::first_outside(&[lacking], self.count, start))
+    }
+
+    /// The signer that answers for each piece: its first holder after the first signer that lacks it, in the cyclic
+    /// order of `signers`. Nobody then has more pieces than in Mithril's balanced partition.
+    pub(crate) fn partition(self, signers: &[u8]) -> impl Iterator<Item = Option<u8>> {
+        self.pieces().map(move |lacking| {
+            let start = signers.iter().position(|seat| lacking.contains(*seat)).unwrap_or(0);
+            signers.iter().cycle().skip(start).take(signers.len()).copied().find(|seat| !lacking.contains(*seat))
+        })
     }
 
     /// The seats of a new version's roster.

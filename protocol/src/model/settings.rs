@@ -17,6 +17,8 @@ pub enum Setting {
     KeyImport,
     /// An administrator can suspend a client, and removing an approver is decided like taking it out of its group.
     ClientSuspension,
+    /// Keys of the ML-DSA suites, which are a preview, can be created and rotated.
+    MlDsa,
 }
 crate::wire_enum!(Setting {
     1 => BackupDataKeys,
@@ -25,6 +27,7 @@ crate::wire_enum!(Setting {
     4 => PostQuantum,
     5 => KeyImport,
     6 => ClientSuspension,
+    7 => MlDsa,
 });
 impl_names!(Setting {
     BackupDataKeys => "backup-data-keys",
@@ -33,6 +36,7 @@ impl_names!(Setting {
     PostQuantum => "post-quantum",
     KeyImport => "key-import",
     ClientSuspension => "client-suspension",
+    MlDsa => "ml-dsa",
 });
 
 impl Setting {
@@ -44,6 +48,7 @@ impl Setting {
         Self::PostQuantum,
         Self::KeyImport,
         Self::ClientSuspension,
+        Self::MlDsa,
     ];
 
     /// Whether every production cluster should enable it.
@@ -51,7 +56,7 @@ impl Setting {
     pub const fn is_recommended(self) -> bool {
         match self {
             Self::BackupDataKeys | Self::BackupRequire | Self::StrictMounts | Self::PostQuantum => true,
-            Self::KeyImport | Self::ClientSuspension => false,
+            Self::KeyImport | Self::ClientSuspension | Self::MlDsa => false,
         }
     }
 
@@ -61,7 +66,7 @@ impl Setting {
         match self {
             Self::BackupDataKeys | Self::BackupRequire | Self::StrictMounts | Self::PostQuantum => true,
             Self::ClientSuspension => true,
-            Self::KeyImport => false,
+            Self::KeyImport | Self::MlDsa => false,
         }
     }
 
@@ -70,7 +75,7 @@ impl Setting {
     pub const fn state_version(self) -> u32 {
         match self {
             Self::BackupDataKeys | Self::BackupRequire | Self::StrictMounts | Self::PostQuantum | Self::KeyImport => 3,
-            Self::ClientSuspension => 5,
+            Self::ClientSuspension | Self::MlDsa => 5,
         }
     }
 
@@ -85,6 +90,7 @@ impl Setting {
             }
             Self::PostQuantum => "new versions of `encrypt` and `derive` keys resist a quantum computer",
             Self::KeyImport => "`key import` accepts existing private keys, which were once whole",
+            Self::MlDsa => "ML-DSA keys can be created and rotated; they are a preview, and are never refreshed",
             Self::ClientSuspension => {
                 "for dual control: `client suspend` works, and removing an approver needs the approvals of `group remove`"
             }

@@ -3,8 +3,9 @@
 pub(crate) mod escrow;
 pub mod generate;
 pub(crate) mod import;
+pub(crate) mod ml_dsa_generation;
 pub mod redistribute;
-mod replicated;
+pub(crate) mod replicated;
 pub(crate) mod rsa;
 pub(crate) mod rsa_generation;
 #[cfg(test)]

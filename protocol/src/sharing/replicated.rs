@@ -1,4 +1,4 @@
-//! Replicated secret sharing from seeds (`docs/spec/rsa-generation.md`).
+//! Replicated secret sharing from seeds (`docs/spec/rsa-generation.md`), for RSA and ML-DSA keys.
 //!
 //! A secret is a sum of pieces, one for each set of t-1 parties, and the other parties hold that piece. They draw it
 //! from a seed that they have agreed on, so sharing a random secret takes no message.
@@ -26,6 +26,25 @@ pub(crate) enum Mismatch {
     Reveal(u8),
     /// The holders of a piece sent different values.
     Copies,
+}
+
+/// What a party sends in a round.
+pub enum Outgoing {
+    /// The same public message to everybody.
+    Broadcast(Vec<u8>),
+    /// A secret message for each party.
+    Private(Vec<Zeroizing<Vec<u8>>>),
+}
+
+impl Outgoing {
+    /// The message for a party, which may be the sender itself.
+    #[must_use]
+    pub fn to(&self, party: usize) -> &[u8] {
+        match self {
+            Self::Broadcast(message) => message,
+            Self::Private(messages) => messages.get(party).map(|message| message.as_slice()).unwrap_or_default(),
+        }
+    }
 }
 
 /// Who holds which piece, as one party sees it.

@@ -371,7 +371,7 @@ fn verify_request(
     // Every release refuses an oversized body as too large, before it decodes it.
     request.check_size_with(rules.large_requests())?;
     rules.decode::<RequestBody<Command>>(&request.body.0)?;
-    let verified = request.verify_committed(&cluster.cluster)?;
+    let verified = request.verify_committed(&cluster.cluster, rules.has_ml_dsa)?;
     rules.admit(verified.body())?;
     Ok(verified)
 }

@@ -258,6 +258,12 @@ fn every_multiparty_suite_survives_faults_and_a_cheater() {
 }
 
 #[test]
+fn an_ml_dsa_key_survives_faults_and_a_cheater_and_stops_at_its_cap() {
+    succeeds(Scenario::MlDsa, 0);
+    is_caught(Scenario::EarlyMlDsaSync, 1);
+}
+
+#[test]
 fn an_imported_rsa_key_survives_faults_a_cheater_and_the_loss_of_its_cluster() {
     succeeds(Scenario::Rsa, 0);
     succeeds(Scenario::RsaRestore, 0);

@@ -63,7 +63,7 @@ fn only_released_functions_of_the_protocol_take_tuples_apart() {
     let is_production =
         |entry: &DirEntry| !entry.path().file_stem().is_some_and(|stem| stem == "tests" || stem == "testing");
     let mut found = BTreeSet::new();
-    for directory in ["../protocol/src", "../protocol/dkls/src"] {
+    for directory in ["../protocol/src", "../protocol/dkls/src", "../protocol/mithril/src"] {
         for entry in WalkDir::new(directory).into_iter().filter_entry(is_production) {
             let path = entry.unwrap().into_path();
             if path.extension().is_some_and(|extension| extension == "rs") {

@@ -176,14 +176,16 @@ async fn signing(call: &Call<'_>) -> Result<(Target, Bytes)> {
 
 fn input<'a>(call: &Call<'_>, target: &Target, message: &'a [u8]) -> Result<Input<'a>> {
     let algorithm = call.text("SigningAlgorithm")?;
-    let is_digest = match (call.fields.text("MessageType")?, target.key.suite().spec().signs_digests) {
+    let suite = target.key.suite();
+    let digest_type = if suite.is_ml_dsa() { "EXTERNAL_MU" } else { "DIGEST" };
+    let is_digest = match (call.fields.text("MessageType")?, suite.spec().signs_digests) {
         (None | Some("RAW"), _) => false,
-        (Some("DIGEST"), true) => true,
-        (_, true) => return invalid("`MessageType` must be RAW or DIGEST"),
+        (Some(named), true) if named == digest_type => true,
+        (_, true) => return invalid(format!("`MessageType` must be RAW or {digest_type}")),
         (_, false) => return invalid(format!("`MessageType` must be RAW for {algorithm}")),
     };
     let scheme = RsaScheme::ALL.iter().copied().find(|scheme| rsa_algorithm(*scheme) == algorithm);
-    Input::new(message, is_digest, scheme)
+    Input::new(suite, message, is_digest, scheme)
         .or_else(|length| invalid(format!("a digest for {algorithm} must have {length} bytes")))
 }
 

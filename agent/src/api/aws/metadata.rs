@@ -14,10 +14,13 @@ use crate::base::fields::{base64, extend};
 
 pub(super) const SYMMETRIC: &str = "SYMMETRIC_DEFAULT";
 /// The key specs of signing keys.
-pub(super) const SIGNING_SPECS: [(&str, KeySuite); 3] = [
+pub(super) const SIGNING_SPECS: [(&str, KeySuite); 6] = [
     ("ECC_NIST_EDWARDS25519", KeySuite::Ed25519),
     ("ECC_NIST_P256", KeySuite::EcdsaP256),
     ("ECC_SECG_P256K1", KeySuite::EcdsaSecp256k1),
+    ("ML_DSA_44", KeySuite::MlDsa44),
+    ("ML_DSA_65", KeySuite::MlDsa65),
+    ("ML_DSA_87", KeySuite::MlDsa87),
 ];
 pub(super) const DESCRIPTION: &str = "description";
 
@@ -38,6 +41,7 @@ pub(super) fn algorithms(key: &Key) -> Vec<String> {
         KeyPurpose::Sign => match key.algorithm {
             SigningAlgorithm::Ed25519 => "ED25519_SHA_512".to_owned(),
             SigningAlgorithm::Ecdsa => "ECDSA_SHA_256".to_owned(),
+            SigningAlgorithm::MlDsa => "ML_DSA_SHAKE_256".to_owned(),
             SigningAlgorithm::Rsa => return RsaScheme::ALL.iter().copied().map(rsa_algorithm).collect(),
         },
         KeyPurpose::Derive => format!("HMAC_SHA_{}", key.mac_bits()),

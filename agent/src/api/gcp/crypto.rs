@@ -6,6 +6,7 @@ use symbolon_client::KeyPurpose;
 use symbolon_client::encryption::{Ciphertext, EncryptionContext};
 use symbolon_client::format::any::{to_pem, to_spki_der};
 use symbolon_protocol::id::KeyVersion;
+use symbolon_protocol::internal::ml_dsa::MU_BYTES;
 
 use super::call::{Call, camel_case, enumerated};
 use super::error::{Result, invalid, precondition};
@@ -28,13 +29,13 @@ fn checked(call: &Call<'_>, name: &str, limit: usize) -> Result<(Bytes, bool)> {
 }
 
 /// The `digest` of a request to sign.
-fn digest(call: &Call<'_>, length: usize) -> Result<(Bytes, bool)> {
-    let text = call.body.object("digest")?.text(&format!("sha{}", length * 8))?.unwrap_or_default().to_owned();
-    if call.body.is_set("data") { wrong_digest(length) } else { checked_text(call, "digest", &text, length) }
+fn digest(call: &Call<'_>, field: &str, length: usize) -> Result<(Bytes, bool)> {
+    let text = call.body.object("digest")?.text(field)?.unwrap_or_default().to_owned();
+    if call.body.is_set("data") { wrong_digest(field, length) } else { checked_text(call, "digest", &text, length) }
 }
 
-fn wrong_digest<T>(length: usize) -> Result<T> {
-    invalid(format!("give either `data`, or a `digest.sha{}` of {length} bytes", length * 8))
+fn wrong_digest<T>(field: &str, length: usize) -> Result<T> {
+    invalid(format!("give either `data`, or a `digest.{field}` of {length} bytes"))
 }
 
 fn checked_text(call: &Call<'_>, name: &str, text: &str, limit: usize) -> Result<(Bytes, bool)> {
@@ -119,12 +120,13 @@ pub(super) async fn sign(call: &Call<'_>, key: &CryptoKey, version: KeyVersion) 
         return invalid("Ed25519 signs `data`, not a digest");
     }
     let scheme = rsa_scheme(&key.key)?;
-    let (data, verified) = if is_digest {
-        digest(call, scheme.unwrap_or_default().digest_bytes())?
-    } else {
-        required(call, "data", DATA_BYTES)?
+    let suite = key.key.suite();
+    let (field, length) = match scheme.unwrap_or_default().digest_bytes() {
+        _ if suite.is_ml_dsa() => ("externalMu".to_owned(), MU_BYTES),
+        length => (format!("sha{}", length * 8), length),
     };
-    let input = Input::new(&data, is_digest, scheme).or_else(wrong_digest)?;
+    let (data, verified) = if is_digest { digest(call, &field, length)? } else { required(call, "data", DATA_BYTES)? };
+    let input = Input::new(suite, &data, is_digest, scheme).or_else(|length| wrong_digest(&field, length))?;
     let (used, signature) = call.backend.sign_der(&key.key, Some(version), input).await?;
     Ok(json!({
         "name": key.version_resource(used), "signature": base64(&signature), "signatureCrc32c": checksum(&signature),
@@ -148,10 +150,16 @@ pub(super) fn public_key(call: &Call<'_>, key: &CryptoKey, version: KeyVersion) 
         query.set("publicKeyFormat", number);
     }
     let pem = to_pem(public);
-    let format = enumerated(&query, "publicKeyFormat", &[(1, "PEM"), (2, "DER")])?;
+    let raw = public.suite().is_ml_dsa().then_some((3, "NIST_PQC"));
+    let format =
+        enumerated(&query, "publicKeyFormat", &Vec::from_iter([(1, "PEM"), (2, "DER")].into_iter().chain(raw)))?;
     let mut shown = json!({"name": name, "algorithm": algorithm(&key.key, version), "pem": pem, "pemCrc32c": checksum(&pem), "protectionLevel": PROTECTION});
     if let Some(format) = format {
-        let data = if format == "PEM" { pem.into_bytes() } else { to_spki_der(public).unwrap_or_default() };
+        let data = match format {
+            "PEM" => pem.into_bytes(),
+            "DER" => to_spki_der(public).unwrap_or_default(),
+            _ => public.as_bytes().to_vec(),
+        };
         extend(
             &mut shown,
             json!({"publicKeyFormat": format, "publicKey": {"data": base64(&data), "crc32cChecksum": checksum(&data)}}),

@@ -12,8 +12,8 @@ use symbolon_protocol::date::rfc3339_ms;
 use super::call::{Call, enumerated, page};
 use super::error::{Code, Error, Result, invalid, precondition};
 use super::properties::{
-    ALGORITHMS, DAY, DEFAULT_DESTROY_AFTER, DESTROY_AFTER_TAG, PROTECTION, PURPOSES, RSA_ALGORITHMS, RSA_SCHEME_TAG,
-    SUITES, algorithm, destroy_after, parse_rsa_algorithm, purpose_name,
+    ALGORITHMS, DAY, DEFAULT_DESTROY_AFTER, DESTROY_AFTER_TAG, EXTERNAL_MU, EXTERNAL_MU_TAG, PROTECTION, PURPOSES,
+    RSA_ALGORITHMS, RSA_SCHEME_TAG, SUITES, algorithm, destroy_after, parse_rsa_algorithm, purpose_name,
 };
 use super::resources::{CryptoKey, Ring, check_id};
 use super::{rings, versions};
@@ -74,9 +74,13 @@ fn template(call: &Call<'_>) -> Result<Template> {
     let versions = call.body.object("versionTemplate")?;
     enumerated(&versions, "protectionLevel", &[(1, PROTECTION)])?;
     let named = enumerated(&call.body, "purpose", &PURPOSES)?;
-    let algorithm = enumerated(&versions, "algorithm", &[ALGORITHMS, RSA_ALGORITHMS].concat())?;
+    let algorithm = enumerated(&versions, "algorithm", &[&ALGORITHMS[..], &RSA_ALGORITHMS].concat())?;
     let mut template = Template::new(KeyPurpose::Encrypt);
-    if let Some((_, suite)) = SUITES.into_iter().find(|(name, _)| algorithm == Some(name)) {
+    let signs_mu = algorithm.and_then(|name| name.strip_suffix(EXTERNAL_MU));
+    if signs_mu.is_some() {
+        template.tag(EXTERNAL_MU_TAG, true);
+    }
+    if let Some((_, suite)) = SUITES.into_iter().find(|(name, _)| signs_mu.or(algorithm) == Some(name)) {
         template.purpose = KeyPurpose::Sign;
         template.suite = suite;
     } else if let Some((scheme, size)) = algorithm.and_then(parse_rsa_algorithm) {

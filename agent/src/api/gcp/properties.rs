@@ -14,14 +14,32 @@ const SYMMETRIC: &str = "GOOGLE_SYMMETRIC_ENCRYPTION";
 const ED25519: &str = "EC_SIGN_ED25519";
 const P256: &str = "EC_SIGN_P256_SHA256";
 const SECP256K1: &str = "EC_SIGN_SECP256K1_SHA256";
-pub(super) const SUITES: [(&str, KeySuite); 3] =
-    [(ED25519, KeySuite::Ed25519), (P256, KeySuite::EcdsaP256), (SECP256K1, KeySuite::EcdsaSecp256k1)];
+const ML_DSA_44: &str = "PQ_SIGN_ML_DSA_44";
+const ML_DSA_65: &str = "PQ_SIGN_ML_DSA_65";
+const ML_DSA_87: &str = "PQ_SIGN_ML_DSA_87";
+/// Ends the name of an ML-DSA algorithm that signs μ. In this API that belongs to the key, so a tag states it.
+pub(super) const EXTERNAL_MU: &str = "_EXTERNAL_MU";
+pub(super) const EXTERNAL_MU_TAG: &str = "gcp.external-mu";
+pub(super) const SUITES: [(&str, KeySuite); 6] = [
+    (ED25519, KeySuite::Ed25519),
+    (P256, KeySuite::EcdsaP256),
+    (SECP256K1, KeySuite::EcdsaSecp256k1),
+    (ML_DSA_44, KeySuite::MlDsa44),
+    (ML_DSA_65, KeySuite::MlDsa65),
+    (ML_DSA_87, KeySuite::MlDsa87),
+];
 pub(super) const PURPOSES: [(i64, &str); 3] = [(1, "ENCRYPT_DECRYPT"), (5, "ASYMMETRIC_SIGN"), (9, "MAC")];
-pub(super) const ALGORITHMS: [(i64, &str); 8] = [
+pub(super) const ALGORITHMS: [(i64, &str); 14] = [
     (1, SYMMETRIC),
     (40, ED25519),
     (12, P256),
     (31, SECP256K1),
+    (68, ML_DSA_44),
+    (56, ML_DSA_65),
+    (69, ML_DSA_87),
+    (70, "PQ_SIGN_ML_DSA_44_EXTERNAL_MU"),
+    (67, "PQ_SIGN_ML_DSA_65_EXTERNAL_MU"),
+    (71, "PQ_SIGN_ML_DSA_87_EXTERNAL_MU"),
     (36, "HMAC_SHA224"),
     (32, "HMAC_SHA256"),
     (34, "HMAC_SHA384"),
@@ -71,7 +89,9 @@ pub(super) fn algorithm(key: &Key, version: KeyVersion) -> String {
             name.filter(is_known).unwrap_or_else(|| "CRYPTO_KEY_VERSION_ALGORITHM_UNSPECIFIED".to_owned())
         }
         KeyPurpose::Sign => {
-            SUITES.into_iter().find(|(_, suite)| *suite == key.suite()).unwrap_or_default().0.to_owned()
+            let (name, _) = SUITES.into_iter().find(|(_, suite)| *suite == key.suite()).unwrap_or_default();
+            let signs_mu = key.suite().is_ml_dsa() && key.tag(EXTERNAL_MU_TAG).is_some();
+            [name, if signs_mu { EXTERNAL_MU } else { "" }].concat()
         }
         KeyPurpose::Derive => format!("HMAC_SHA{}", key.mac_bits()),
         _ => SYMMETRIC.to_owned(),

@@ -157,7 +157,7 @@ fn verify(public_key: &[u8], mechanism: CK_MECHANISM_TYPE, data: Vec<u8>, signat
     let key = from_spki_der(public_key)
         .ok_or_else(|| Error::new(ErrorCode::NotFound, "the public key belongs to no supported suite"))?;
     let ToSign { data, is_digest, scheme } = ToSign::new(key.suite(), mechanism, data)?;
-    Ok(Input::new(&data, is_digest, scheme).is_ok_and(|input| input.verifies(&key, signature)))
+    Ok(Input::new(key.suite(), &data, is_digest, scheme).is_ok_and(|input| input.verifies(&key, signature)))
 }
 
 /// Serves a call, and encodes its result.

@@ -75,7 +75,7 @@ impl Kind {
                 flags: CKF_SIGN,
                 generation: Some(CKM_RSA_PKCS_KEY_PAIR_GEN),
             }),
-            Algorithm::Bip340 | Algorithm::Ed25519MlDsa65 => None,
+            Algorithm::Bip340 | Algorithm::Ed25519MlDsa65 | Algorithm::MlDsa(_) => None,
         }
     }
 }

@@ -46,10 +46,15 @@ const LISTED: usize = 10_000;
 
 pub(super) fn type_of(key: &Key) -> String {
     match key.purpose() {
-        KeyPurpose::Sign => key.rsa_bits(key.current).map_or_else(|| key.suite().to_string(), rsa_type),
+        KeyPurpose::Sign => key.rsa_bits(key.current).map_or_else(|| suite_type(key.suite()), rsa_type),
         KeyPurpose::Derive => "hmac".to_owned(),
         _ => key.tag(TYPE).unwrap_or(DEFAULT_TYPE).to_owned(),
     }
+}
+
+/// A suite as OpenBao names it.
+fn suite_type(suite: KeySuite) -> String {
+    suite.ml_dsa_number().map_or_else(|| suite.to_string(), |level| format!("mldsa-{level}"))
 }
 
 fn rsa_type(bits: u32) -> String {
@@ -58,7 +63,7 @@ fn rsa_type(bits: u32) -> String {
 
 fn public_text(key: &VerifyingKey) -> String {
     match SigningAlgorithm::of(key.suite()) {
-        Some(SigningAlgorithm::Ed25519) => base64(key.as_bytes()),
+        Some(SigningAlgorithm::Ed25519 | SigningAlgorithm::MlDsa) => base64(key.as_bytes()),
         Some(SigningAlgorithm::Ecdsa | SigningAlgorithm::Rsa) | None => to_pem(key),
     }
 }
@@ -67,16 +72,24 @@ fn public_text(key: &VerifyingKey) -> String {
 fn exported(key: &VerifyingKey, format: &str) -> Result<String> {
     match format {
         "" => Ok(public_text(key)),
-        "raw" if matches!(SigningAlgorithm::of(key.suite()), Some(SigningAlgorithm::Ed25519)) => Ok(public_text(key)),
+        "raw"
+            if matches!(
+                SigningAlgorithm::of(key.suite()),
+                Some(SigningAlgorithm::Ed25519 | SigningAlgorithm::MlDsa)
+            ) =>
+        {
+            Ok(public_text(key))
+        }
         "pem" => Ok(to_pem(key)),
         "der" => to_spki_der(key).map(base64).or_else(|error| bad(error.to_string())),
-        _ => bad("`format` must be der or pem, or raw for Ed25519"),
+        _ => bad("`format` must be der or pem, or raw for Ed25519 and ML-DSA"),
     }
 }
 
 /// What Vault calls the curve or size of a version.
 fn version_name(key: &VerifyingKey) -> String {
-    key.rsa_bits().map_or_else(|| key.suite().spec().jwk_curve.unwrap_or(key.suite().name()).to_owned(), rsa_type)
+    key.rsa_bits()
+        .map_or_else(|| key.suite().spec().jwk_curve.map_or_else(|| suite_type(key.suite()), str::to_owned), rsa_type)
 }
 
 pub(super) fn is_derived(key: &Key) -> bool {
@@ -545,11 +558,11 @@ fn template(options: &Fields) -> Result<Template> {
     let rsa_size = RsaSize::ALL.iter().copied().find(|size| rsa_type(size.bits()) == kind);
     let purpose = match kind {
         DEFAULT_TYPE | "aes128-gcm96" | "chacha20-poly1305" => KeyPurpose::Encrypt,
-        "ed25519" | "ecdsa-p256" => KeyPurpose::Sign,
+        "ed25519" | "ecdsa-p256" | "mldsa-44" | "mldsa-65" | "mldsa-87" => KeyPurpose::Sign,
         "hmac" => KeyPurpose::Derive,
         _ if rsa_size.is_some() => KeyPurpose::Sign,
         _ => {
-            let known = "ed25519, ecdsa-p256, rsa-2048, rsa-3072, rsa-4096 or hmac";
+            let known = "ed25519, ecdsa-p256, rsa-2048, rsa-3072, rsa-4096, mldsa-44, mldsa-65, mldsa-87 or hmac";
             return bad(format!("unknown key type {}: use {DEFAULT_TYPE}, {known}", excerpt(kind)));
         }
     };
@@ -559,7 +572,7 @@ fn template(options: &Fields) -> Result<Template> {
         Some(_) => return bad("invalid key_size: only an hmac key has one, of 32 to 512 bytes"),
     }
     let mut template = Template {
-        suite: kind.parse().unwrap_or_default(),
+        suite: KeySuite::KNOWN.iter().copied().find(|suite| suite_type(*suite) == kind).unwrap_or_default(),
         rotate_every_ms: rotation_period(options)?,
         deletion: DeletionRules::default().with_lock(true),
         ..Template::new(purpose)

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::GeneralPurpose;
 use serde_json::json;
 use symbolon_client::names::companion_name;
-use symbolon_client::{KeyPurpose, RsaScheme};
+use symbolon_client::{KeyPurpose, KeySuite, RsaScheme};
 use symbolon_protocol::id::KeyVersion;
 
 use super::batch::{self, OnFailure};
@@ -20,6 +20,9 @@ use crate::backend::mac::{self, Hash};
 use crate::backend::{Age, Backend, Failure, Input, Key, SigningAlgorithm};
 use crate::base::fields::{Bytes, Fields, PADDED, URL_SAFE, base64, decode};
 
+/// OpenBao's name for the hash of an input that is μ.
+const EXTERNAL_MU: &str = "mldsa-mu";
+
 fn on_failure(fields: serde_json::Value) -> OnFailure {
     OnFailure { fails_request: false, fields }
 }
@@ -27,6 +30,7 @@ fn on_failure(fields: serde_json::Value) -> OnFailure {
 /// How a request wants its signatures.
 #[derive(Clone, Copy)]
 struct Form {
+    suite: KeySuite,
     /// Base64url, with ECDSA as r and s. Otherwise base64, with ECDSA in DER.
     is_jws: bool,
     is_prehashed: bool,
@@ -39,8 +43,10 @@ impl Form {
     }
 
     fn input(self, bytes: &[u8]) -> Result<Input<'_>> {
-        Input::new(bytes, self.is_prehashed, self.scheme)
-            .or_else(|length| bad(format!("a prehashed input must be a SHA-{} digest of {length} bytes", length * 8)))
+        Input::new(self.suite, bytes, self.is_prehashed, self.scheme).or_else(|length| {
+            let what = if self.suite.is_ml_dsa() { "μ".to_owned() } else { format!("a SHA-{} digest", length * 8) };
+            bad(format!("a prehashed input must be {what} of {length} bytes"))
+        })
     }
 }
 
@@ -63,7 +69,7 @@ fn rsa_scheme(fields: &Fields, hash: Option<&str>) -> Result<RsaScheme> {
     Ok(scheme)
 }
 
-/// Ed25519 hashes the message itself, so for it a named hash function is only checked.
+/// Ed25519 and ML-DSA hash the message themselves, so for them a named hash function is only checked.
 fn signature_form(key: &Key, fields: &Fields, hash: &[&str]) -> Result<Form> {
     if key.purpose() != KeyPurpose::Sign {
         return bad(format!("key type {} does not support signing", type_of(key)));
@@ -78,6 +84,16 @@ fn signature_form(key: &Key, fields: &Fields, hash: &[&str]) -> Result<Form> {
                 return bad("ECDSA keys support only the hash_algorithm sha2-256");
             }
         }
+        SigningAlgorithm::MlDsa if is_prehashed || named == Some(EXTERNAL_MU) => {
+            if !is_prehashed || named != Some(EXTERNAL_MU) {
+                return bad(format!(
+                    "ML-DSA signs the message itself, or μ with `prehashed` and the hash {EXTERNAL_MU}"
+                ));
+            }
+        }
+        SigningAlgorithm::MlDsa => {
+            named.filter(|name| !["none", "sha1"].contains(name)).map(tools::hash_named).transpose()?;
+        }
         SigningAlgorithm::Ed25519 => {
             // In Vault, SHA-512 selects Ed25519ph.
             let is_ph = named.filter(|name| *name != "sha1").map(tools::hash_named).transpose()? == Some(Hash::Sha512);
@@ -87,8 +103,8 @@ fn signature_form(key: &Key, fields: &Fields, hash: &[&str]) -> Result<Form> {
         }
     }
     match fields.text("marshaling_algorithm")? {
-        None | Some("asn1") => Ok(Form { is_jws: false, is_prehashed, scheme }),
-        Some("jws") => Ok(Form { is_jws: true, is_prehashed, scheme }),
+        None | Some("asn1") => Ok(Form { suite: key.suite(), is_jws: false, is_prehashed, scheme }),
+        Some("jws") => Ok(Form { suite: key.suite(), is_jws: true, is_prehashed, scheme }),
         Some(_) => bad("invalid marshaling type: use asn1 or jws"),
     }
 }

@@ -128,10 +128,7 @@ pub(super) const TABLES: &[Table] = &[
             Applied("data"),
             Nested(
                 "digest",
-                &[
-                    AppliedWhen("sha256 sha384 sha512", "the one that the key's algorithm takes"),
-                    Refused("externalMu", "it is for ML-DSA keys; give `data` or a SHA-2 digest"),
-                ],
+                &[AppliedWhen("sha256 sha384 sha512 externalMu", "the one that the key's algorithm takes")],
             ),
             AppliedWhen("dataCrc32c digestCrc32c", "with the field that it checks"),
         ],

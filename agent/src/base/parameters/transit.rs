@@ -22,7 +22,10 @@ const CONVERGENT_NONCE: Row = Inert("nonce", "only for convergent keys, which ca
 
 const SIGNING_INPUT: &[Row] = &[
     Inert("context", "only for derived signing keys, which cannot be created"),
-    Refused("signature_context", "only Pure Ed25519 signatures supported, so put the context into the message"),
+    Refused(
+        "signature_context",
+        "only Pure Ed25519 signatures supported, so put the context into the message, or for ML-DSA into μ",
+    ),
 ];
 const SIGNATURE: &[Row] = &[
     AppliedWhen("input", WITHOUT_BATCH),

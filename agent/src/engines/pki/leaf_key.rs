@@ -3,6 +3,7 @@
 use pkcs8::PrivateKeyInfoRef;
 use rcgen::{KeyPair, PublicKeyData as _, RsaKeySize, SigningKey as _};
 use sec1::{EcParameters, EcPrivateKey};
+use symbolon_client::KeySuite;
 use symbolon_client::x509::is_signed_by;
 use tokio::sync::Semaphore;
 use x509_cert::der::asn1::{BitString, UintRef};
@@ -27,6 +28,8 @@ pub(super) enum KeyType {
     Rsa(u32),
     Ec(u32),
     Ed25519,
+    /// With its level as OpenBao gives it in `key_bits`: 44, 65 or 87.
+    MlDsa(u32),
 }
 
 impl KeyType {
@@ -38,7 +41,10 @@ impl KeyType {
             ("ec", Ok(0)) => Ok(Self::Ec(256)),
             ("ec", Ok(bits @ (256 | 384 | 521))) => Ok(Self::Ec(bits)),
             ("ed25519", _) => Ok(Self::Ed25519),
-            _ => bad("`key_type` must be rsa with 2048, 3072 or 4096 `key_bits`, ec with 256, 384 or 521, or ed25519"),
+            ("mldsa", Ok(0)) => Ok(Self::MlDsa(44)),
+            ("mldsa", Ok(level @ (44 | 65 | 87))) => Ok(Self::MlDsa(level)),
+            _ => bad("`key_type` must be rsa with 2048, 3072 or 4096 `key_bits`, ec with 256, 384 or 521, mldsa with \
+                      44, 65 or 87, or ed25519"),
         }
     }
 
@@ -58,7 +64,7 @@ impl KeyType {
                     _ => None,
                 }
             }
-            _ => None,
+            other => ml_dsa_suite(other)?.ml_dsa_number().map(Self::MlDsa),
         }
     }
 
@@ -67,24 +73,25 @@ impl KeyType {
             Self::Rsa(_) => "rsa",
             Self::Ec(_) => "ec",
             Self::Ed25519 => "ed25519",
+            Self::MlDsa(_) => "mldsa",
         }
     }
 
     pub(super) const fn bits(self) -> u32 {
         match self {
-            Self::Rsa(bits) | Self::Ec(bits) => bits,
+            Self::Rsa(bits) | Self::Ec(bits) | Self::MlDsa(bits) => bits,
             Self::Ed25519 => 0,
         }
     }
 
-    /// The subset of `usages` that a key of this type can have (RFC 3279, 8813 and 9295).
+    /// The subset of `usages` that a key of this type can have (RFC 3279, 8813, 9295 and 9881).
     fn possible(self, usages: FlagSet<KeyUsages>) -> FlagSet<KeyUsages> {
         let agreement = KeyUsages::KeyAgreement | KeyUsages::EncipherOnly | KeyUsages::DecipherOnly;
         let encryption = KeyUsages::KeyEncipherment | KeyUsages::DataEncipherment;
         match self {
             Self::Rsa(_) => usages - agreement,
             Self::Ec(_) => usages - encryption,
-            Self::Ed25519 => usages - agreement - encryption,
+            Self::Ed25519 | Self::MlDsa(_) => usages - agreement - encryption,
         }
     }
 
@@ -124,6 +131,9 @@ impl KeyType {
             Self::Ec(..=256) => KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256),
             Self::Ec(..=384) => KeyPair::generate_for(&rcgen::PKCS_ECDSA_P384_SHA384),
             Self::Ec(_) => KeyPair::generate_for(&rcgen::PKCS_ECDSA_P521_SHA512),
+            Self::MlDsa(..=44) => KeyPair::generate_for(&rcgen::PKCS_ML_DSA_44),
+            Self::MlDsa(..=65) => KeyPair::generate_for(&rcgen::PKCS_ML_DSA_65),
+            Self::MlDsa(_) => KeyPair::generate_for(&rcgen::PKCS_ML_DSA_87),
             Self::Rsa(bits) => {
                 let size = match bits {
                     ..=2048 => RsaKeySize::_2048,
@@ -146,6 +156,11 @@ impl KeyType {
     }
 }
 
+/// The ML-DSA suite of a key's algorithm.
+pub(super) fn ml_dsa_suite(algorithm: ObjectIdentifier) -> Option<KeySuite> {
+    KeySuite::KNOWN.iter().copied().find(|suite| suite.is_ml_dsa() && suite.x509_algorithm() == Some(algorithm))
+}
+
 /// See [`KeyType::fit`].
 pub(super) fn fit_key_usage(extensions: &mut [Extension], key: &SubjectPublicKeyInfoOwned) -> Result<Option<String>> {
     KeyType::of(key).map_or(Ok(None), |kind| kind.fit(extensions))
@@ -159,7 +174,9 @@ pub(super) fn check_possession(private_key: &str, public: &SubjectPublicKeyInfoO
     let keys = Vec::from_iter(keys.map(|block| Zeroizing::new(block.into_contents())));
     let pair = if let [der] = keys.as_slice() { KeyPair::try_from(der.as_slice()).ok() } else { None };
     let Some(pair) = pair else {
-        return bad("`private_key` must be one private key in PEM, without a passphrase: RSA, ECDSA or Ed25519");
+        return bad(
+            "`private_key` must be one private key in PEM, without a passphrase: RSA, ECDSA, Ed25519 or ML-DSA",
+        );
     };
     let signature = pair.sign(MESSAGE).ok().and_then(|signature| BitString::from_bytes(&signature).ok());
     if !signature.is_some_and(|signature| is_signed_by(public, MESSAGE, &signature)) {

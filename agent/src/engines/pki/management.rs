@@ -1,5 +1,6 @@
 //! Shows, changes and removes the issuers and keys that a mount has.
 
+use super::leaf_key::ml_dsa_suite;
 use serde_json::{Value, json};
 use symbolon_client::x509::{ClusterKey, authority_key_id};
 use symbolon_client::{KeySuite, Name, RsaScheme};
@@ -37,6 +38,7 @@ pub(super) fn key_type(key: &Key) -> &'static str {
     match key.suite() {
         KeySuite::Rsa => "rsa",
         KeySuite::Ed25519 => "ed25519",
+        suite if suite.is_ml_dsa() => "mldsa",
         _ => "ec",
     }
 }
@@ -79,7 +81,9 @@ impl Issuers {
             _ if entry.key.is_none() => "",
             rfc5912::RSA_ENCRYPTION => "SHA256WithRSA",
             rfc8410::ID_ED_25519 => "Ed25519",
-            _ => "ECDSAWithSHA256",
+            other => {
+                ml_dsa_suite(other).and_then(|suite| suite.spec().x509).map_or("ECDSAWithSHA256", |names| names.label)
+            }
         };
         let usage = Vec::from_iter(split(&settings.usage).filter(|usage| !is_revoked || *usage != ISSUING)).join(",");
         let mut shown = json!(settings);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::leaf_key::KeyType;
 use serde_json::{Value, json};
 use symbolon_client::x509::names::as_encoded_before;
 use symbolon_client::x509::request;
@@ -97,7 +98,10 @@ async fn provide_key(
         Some("ec") => Some(KeySuite::EcdsaP256),
         Some("ed25519") => Some(KeySuite::Ed25519),
         Some("rsa") => Some(KeySuite::Rsa),
-        Some(_) => return bad("a CA's `key_type` must be ec, ed25519 or rsa"),
+        Some(name @ "mldsa") => {
+            KeySuite::ml_dsa(KeyType::parse(name, mounted.fields.integer("key_bits")?.unwrap_or(0))?.bits())
+        }
+        Some(_) => return bad("a CA's `key_type` must be ec, ed25519, mldsa or rsa"),
     };
     let existing = match (kind, mounted.text("key_ref")?) {
         ("existing", reference) => Some(existing_key(mounted, issuers, reference.unwrap_or(DEFAULT)).await?),

@@ -80,7 +80,9 @@ impl<'a> Opened<'a> {
     /// The first line of a handover, which only RSA versions and those with seats can change. Dealing reports the files
     /// that cannot be read.
     fn handover_header(&self) -> Done<&'static [u8]> {
-        let may_be_later = |key: &KeyId| key.suite() == KeySuite::Rsa || key.purpose().can_be_post_quantum();
+        let may_be_later = |key: &KeyId| {
+            key.suite() == KeySuite::Rsa || key.suite().is_ml_dsa() || key.purpose().can_be_post_quantum()
+        };
         let paths = self.live_paths()?.into_iter().filter(|((key, _), _)| may_be_later(key));
         let dealings = paths.filter_map(|(_, path)| folder::read::<DealingsFile>(&path).ok());
         Ok(handover_header(dealings.map(|file| file.value.part.certificate.core)))

@@ -13,6 +13,7 @@ pub(super) mod json;
 pub(super) mod keys;
 pub(super) mod lint;
 pub(super) mod meter;
+pub(super) mod ml_dsa;
 pub(super) mod names;
 pub(super) mod out;
 pub(super) mod outputs;

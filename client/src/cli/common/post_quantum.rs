@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use symbolon_client::settings::Setting;
 use symbolon_client::{Client, Error, KeyPurpose, KeySuite, Name, VerifiedKey};
 use symbolon_protocol::id::KeyVersion;
+use symbolon_protocol::internal::ml_dsa;
 use symbolon_protocol::internal::strict::Strictness;
 
 use super::context::Context;
@@ -67,12 +68,13 @@ pub(crate) async fn weakened_versions(client: &Client, key: &VerifiedKey) -> Res
 }
 
 fn is_in_use(key: &VerifiedKey, number: KeyVersion) -> bool {
-    key.view.version(number).is_some_and(|version| key.purpose().maintains(version.state))
+    let matters = |state| key.purpose().maintains(state) || (key.suite().is_ml_dsa() && ml_dsa::is_trusted(state));
+    key.view.version(number).is_some_and(|version| matters(version.state))
 }
 
 /// After a node has left: warns of the keys that this has weakened, since resharing them looks like the cure.
 pub(crate) async fn warn_of_exposed(context: &Context, client: &Client) {
-    let Ok(Weakened { exposed, with_lost_seats }) = Weakened::read(client).await else {
+    let Ok(Weakened { exposed, with_lost_seats, ml_dsa }) = Weakened::read(client).await else {
         return context.out.warn("run `symbolon report algorithms` to see whether a post-quantum key needs a rotation");
     };
     if !exposed.is_empty() {
@@ -89,6 +91,13 @@ pub(crate) async fn warn_of_exposed(context: &Context, client: &Client) {
             first_of(with_lost_seats.iter())
         ));
     }
+    if !ml_dsa.is_empty() {
+        context.out.warn(&format!(
+            "a lost node had a seat of these ML-DSA keys, so an attacker needs fewer holders, even after a resharing: \
+             {}. Run `symbolon key rotate --all --exposed`",
+            first_of(ml_dsa.iter())
+        ));
+    }
 }
 
 /// The keys that have [`weakened_versions`].
@@ -96,6 +105,7 @@ pub(crate) async fn warn_of_exposed(context: &Context, client: &Client) {
 struct Weakened {
     exposed: Vec<Name>,
     with_lost_seats: Vec<Name>,
+    ml_dsa: Vec<Name>,
 }
 
 impl Weakened {
@@ -105,23 +115,31 @@ impl Weakened {
             if client.exposed_versions(&key).await?.into_keys().any(|number| is_in_use(&key, number)) {
                 weakened.exposed.push(key.view.name);
             } else if !weakened_versions(client, &key).await?.is_empty() {
-                weakened.with_lost_seats.push(key.view.name);
+                if key.suite().is_ml_dsa() { &mut weakened.ml_dsa } else { &mut weakened.with_lost_seats }
+                    .push(key.view.name);
             }
         }
         Ok(weakened)
     }
 }
 
-/// Whether the cluster setting `post-quantum` is on. A cluster below state version 3 has no settings.
+/// The enabled settings. A cluster below state version 3 has none.
+pub(crate) async fn settings(client: &Client) -> Result<BTreeSet<Setting>, Error> {
+    if client.supports_deletion().await? { client.settings().await } else { Ok(BTreeSet::new()) }
+}
+
+/// Whether the cluster setting `post-quantum` is on.
 pub(crate) async fn is_default(client: &Client) -> Result<bool, Error> {
-    Ok(client.supports_deletion().await? && client.settings().await?.contains(&Setting::PostQuantum))
+    Ok(settings(client).await?.contains(&Setting::PostQuantum))
 }
 
 /// Refuses `--post-quantum` for a key that cannot be.
 pub(crate) fn check_post_quantum(purpose: KeyPurpose) -> Done {
     let hint = match purpose {
         _ if purpose.can_be_post_quantum() => return Ok(()),
-        KeyPurpose::Sign => "for encryption add --purpose encrypt; signing keys have the suite ed25519-mldsa65",
+        KeyPurpose::Sign => {
+            "for encryption add --purpose encrypt; signing keys have the suites ml-dsa-65 and ed25519-mldsa65"
+        }
         _ => "senders to an `agree` key use X25519; use a key with purpose `encrypt`",
     };
     usage(format!("post-quantum versions are for the purposes `encrypt` and `derive`, not `{purpose}`"), hint)
@@ -142,7 +160,8 @@ pub(crate) const fn broken_curve_summary(strictness: Strictness) -> &'static str
 
 /// For a new key that is not on a curve, and so may be thought to outlast it.
 pub(crate) fn note_broken_curve(context: &Context, client: &Client, suite: KeySuite, is_post_quantum: bool) {
-    let outlasts_curve = is_post_quantum || matches!(suite, KeySuite::Rsa | KeySuite::Ed25519MlDsa65);
+    let outlasts_curve =
+        is_post_quantum || suite.is_ml_dsa() || matches!(suite, KeySuite::Rsa | KeySuite::Ed25519MlDsa65);
     if outlasts_curve && !client.trust().strictness().is_strict() {
         context.out.note(
             "this cluster is not strict, so whoever breaks 256-bit curves can still use the key: see `symbolon cluster \

@@ -49,12 +49,14 @@ pub(crate) fn outcome(needed: HoldersNeeded, strictness: Strictness) -> [String;
     ]
 }
 
-/// Says what the seats of a new version cost, or that the automatic quantum threshold gains it nothing.
+/// Says what the seats of a new version mean, or that the automatic quantum threshold gains it nothing.
 pub(crate) fn advise(out: &Out, key: &VerifiedKey, version: KeyVersion, asked: Option<QuantumThreshold>) {
     let Some(certified) = key.any_certified(version) else { return };
     let core = &certified.core;
     let holders = core.holders.len();
-    if core.seats().is_some() {
+    if core.key.suite().is_ml_dsa() {
+        out.note(&super::ml_dsa::never_refreshed(core.threshold));
+    } else if core.seats().is_some() {
         warn_if_fragile(out, core);
         PREVIEW_NOTED.call_once(|| out.note(PREVIEW));
     } else if asked == Some(QuantumThreshold::Auto) && core.is_post_quantum() {
@@ -69,7 +71,7 @@ pub(crate) fn advise(out: &Out, key: &VerifiedKey, version: KeyVersion, asked: O
 /// Warns if a version with seats has no holder to spare for writing.
 pub(crate) fn warn_if_fragile(out: &Out, core: &CertificateCore) {
     let holders = core.holders.len();
-    if core.holders_needed().to_write == holders {
+    if core.key.purpose().protects_data() && core.holders_needed().to_write == holders {
         out.warn(&format!("all {holders} holders of key `{}` must be up to encrypt or derive", core.name));
     }
 }

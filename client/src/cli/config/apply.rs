@@ -289,7 +289,7 @@ async fn create(context: &Context, client: &Client, key: &NewKey) -> Done {
         backed_up = Some(handle);
     }
     let is_rsa = kind.suite() == KeySuite::Rsa;
-    let plan = if is_rsa { client.plan_rsa(name, holders).await } else { client.plan(name, holders).await }?;
+    let plan = client.plan_for(name, kind.suite(), holders).await?;
     warn_if_fragile(context, &plan);
     let new =
         symbolon_client::NewKey { tags: tags.clone(), policy: policy.clone(), ..symbolon_client::NewKey::new(plan) };

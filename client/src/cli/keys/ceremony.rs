@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use crate::cli::common::ml_dsa;
 use clap::Subcommand;
 use symbolon_client::ceremony::{Ceremony, Shown, VouchedCeremony, is_spoken, spoken};
 use symbolon_client::{Client, Error, KeyPurpose, KeySuite, Name, NewKey, RsaSize};
@@ -129,6 +130,7 @@ async fn plan(context: &Context, mut args: Plan) -> Done {
     // Who holds shares is confirmed before: nobody steps in.
     key.plan.spares = Vec::new();
     let ceremony = ceremony(&client, &key.plan, args.participants).await?;
+    ml_dsa::advise(&context.out, args.suite, key.plan.threshold);
     let key = NewKey { ceremony: Some(ceremony), ..key };
     let digest = match args.bits {
         Some(size) => client.plan_rsa_ceremony(&name, size, key).await?,
@@ -201,6 +203,7 @@ async fn make(context: &Context, digest: Digest) -> Done {
             request_id: created.request_id.to_string(),
         });
     }
+    ml_dsa::advise(&context.out, created.key.suite(), certified.core.threshold);
     context.out.line(&format!("key {name} is made"))?;
     context.out.line(&format!("public key {}", certified.public_key))?;
     context.out.line(&format!("check value {check}"))?;

@@ -98,14 +98,12 @@ pub(crate) async fn planned(
     }
     let class_rules = args.policy.class_rules(&client).await?;
     let options = PlanOptions { quorum: args.policy.quorum(class_rules.as_ref()), ..args.holders.into() };
-    let plan = match generated {
-        Some(KeySuite::Rsa) => client.plan_rsa(&args.name, &options).await?,
-        _ => client.plan(&args.name, &options).await?,
-    };
+    let suite = generated.unwrap_or_default();
+    let plan = client.plan_for(&args.name, suite, &options).await?;
     warn_if_fragile(context, &plan);
     let expires_ms = args.expires.map(|when| when.at_ms(now_ms()));
     let policy =
-        KeyPolicy { content, ..args.policy.for_purpose(purpose, KeyPolicy::for_new_key(), class_rules.as_ref())? };
+        KeyPolicy { content, ..args.policy.for_kind(purpose, suite, KeyPolicy::for_new_key(), class_rules.as_ref())? };
     warn_if_inexact(context, &policy, plan.threshold.get(), plan.roster.len());
     rules::warn_of_pitfalls(context, &policy, purpose);
     Ok((client, args.name, NewKey { plan, tags, expires_ms, policy, ceremony: None }))
@@ -262,11 +260,13 @@ pub(super) fn print_finished(context: &Context, client: &Client, created: &Finis
     if let Some(bits) = made.bits {
         context.out.line(&format!("modulus of {bits} bits"))?;
         context.out.line(&format!("fingerprint {}", keys::fingerprints(&certified.public_key).0))?;
+    } else if view.id.suite().is_ml_dsa() {
+        context.out.line(&format!("fingerprint {}", keys::fingerprints(&certified.public_key).0))?;
     } else if let Some(public_key) = &made.public_key {
         context.out.line(&format!("public key {public_key}"))?;
     }
     let verb = if signs { "signs" } else { "works" };
-    match certified.core.seats() {
+    match certified.core.seats().filter(|_| !signs) {
         Some(_) => context.out.line(&format!("held by {}", holders.join(", ")))?,
         None => context.out.line(&format!("{verb} with any {threshold} of {}", holders.join(", ")))?,
     }

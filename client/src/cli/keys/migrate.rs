@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::cli::common::ml_dsa;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
@@ -27,7 +28,8 @@ pub(crate) struct Migrate {
     /// Name of the key
     #[arg(value_parser = parse::name)]
     key: Name,
-    /// Suite of the successor: ed25519, ecdsa-p256, ecdsa-secp256k1, bip340, ed25519-mldsa65 or rsa (3072 bits)
+    /// Suite of the successor: ed25519, ecdsa-p256, ecdsa-secp256k1, bip340, rsa (3072 bits), ed25519-mldsa65, ml-dsa-44,
+    /// ml-dsa-65 or ml-dsa-87
     #[arg(long, value_parser = parse::suite)]
     suite: KeySuite,
     /// Name of the successor [default: KEY-SUITE]
@@ -129,6 +131,11 @@ pub(super) async fn migrate(context: &Context, args: Migrate) -> Done {
         args.suite
     ));
     context.out.note(&format!("roles and policies that name `{old}` do not cover `{name}`: grant them again"));
+    if args.suite.is_ml_dsa()
+        && let Some(current) = client.show_key(&name).await?.any_current()
+    {
+        ml_dsa::advise(&context.out, args.suite, current.core.threshold);
+    }
     note_broken_curve(context, &client, args.suite, false);
     Ok(())
 }

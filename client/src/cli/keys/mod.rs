@@ -52,8 +52,7 @@ pub(crate) enum Command {
         /// Purpose: sign, encrypt (files, data keys, secrets), derive (derived keys, MACs) or agree (age and HPKE)
         #[arg(long, default_value = "sign", value_parser = parse::purpose)]
         purpose: KeyPurpose,
-        /// Signing algorithm: ed25519, ecdsa-p256, ecdsa-secp256k1, bip340, ed25519-mldsa65 or rsa. ECDSA and
-        /// RSA are previews
+        /// Algorithm: ed25519, bip340, ed25519-mldsa65, and as previews ecdsa-p256, ecdsa-secp256k1, rsa, ml-dsa-44/65/87
         #[arg(long, default_value = "ed25519", value_parser = parse::suite)]
         suite: KeySuite,
         #[command(flatten)]

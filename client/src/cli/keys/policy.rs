@@ -73,7 +73,7 @@ pub(super) async fn policy(context: &Context, args: Policy) -> Done {
     let purpose = key.purpose();
     let before_ms = key.view.policy.max_staleness_ms;
     let class_rules = args.change.class_rules(&client).await?;
-    let mut policy = args.change.for_purpose(purpose, key.view.policy.clone(), class_rules.as_ref())?;
+    let mut policy = args.change.for_kind(purpose, key.suite(), key.view.policy.clone(), class_rules.as_ref())?;
     if let Some(version) = key.view.current.and_then(|current| key.view.version(current)) {
         warn_if_inexact(context, &policy, version.threshold.get(), version.roster.len());
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use symbolon_client::{ClassRules, Client, Error, KeyClass, KeyPolicy, KeyPurpose, Quorum, millis};
+use symbolon_client::{ClassRules, Client, Error, KeyClass, KeyPolicy, KeyPurpose, KeySuite, Quorum, millis};
 
 use super::payload;
 use crate::cli::common::context::Context;
@@ -119,10 +119,11 @@ impl PolicyOptions {
         };
         self.rules.over(rules)
     }
-    /// As [`Self::over`], without what a key with this purpose cannot have: a preset leaves it out, an option is refused.
-    pub(super) fn for_purpose(
+    /// As [`Self::over`], without what a key with this purpose and suite cannot have: a preset leaves it out, an option is refused.
+    pub(super) fn for_kind(
         self,
         purpose: KeyPurpose,
+        suite: KeySuite,
         before: KeyPolicy,
         cluster: Option<&ClassRules>,
     ) -> Done<KeyPolicy> {
@@ -134,7 +135,10 @@ impl PolicyOptions {
                 "leave them out; `symbolon key policy KEY --min-version N` disables earlier versions",
             );
         }
-        let policy = self.over(before, cluster);
+        let mut policy = self.over(before, cluster);
+        if self.rules.refresh_every.is_none() {
+            policy = policy.preset_for(suite);
+        }
         if !matches!(purpose, KeyPurpose::Derive | KeyPurpose::Agree) || uses.is_some() {
             return Ok(policy);
         }
@@ -226,7 +230,7 @@ mod tests {
     fn a_purpose_takes_only_the_rules_that_it_can_enforce() {
         let dek = PolicyOptions { class: Some(KeyClass::Dek), ..PolicyOptions::default() };
         let uses = |options: PolicyOptions, purpose, cluster| {
-            options.for_purpose(purpose, KeyPolicy::default(), cluster).map(|policy| policy.uses).ok()
+            options.for_kind(purpose, KeySuite::Ed25519, KeyPolicy::default(), cluster).map(|policy| policy.uses).ok()
         };
         assert_eq!(
             KeyPurpose::ALL.map(|purpose| uses(dek, purpose, None)),

@@ -19,7 +19,7 @@ use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::keys::{self, kind};
 use crate::cli::common::names::node_names;
 use crate::cli::common::out::{Done, Out};
-use crate::cli::common::{holders, parse, rules, seats};
+use crate::cli::common::{holders, ml_dsa, parse, rules, seats};
 
 pub(super) async fn show(context: &Context, name: &Name, version: Option<KeyVersion>) -> Done {
     let client = context.client(DEADLINE).await?;
@@ -126,6 +126,9 @@ fn print_key(
                 "  no longer post-quantum: {} may know its symmetric key; rotate, move its data, and delete this version",
                 nodes.join(", ")
             ))?,
+            Some(public) if key.suite().is_ml_dsa() => {
+                out.line(&format!("  fingerprint {}", keys::fingerprints(public).0))?;
+            }
             Some(_) if key.is_post_quantum(version.number) => out.line("  post-quantum")?,
             Some(_) if purpose.protects_data() => {}
             Some(public) => out.line(&format!("  public key {public}"))?,
@@ -144,9 +147,14 @@ fn print_key(
         }
         let holders = node_names(client, &version.roster).join(", ");
         let history = losses.seats.get(&version.number);
-        match history {
+        match history.filter(|_| purpose.protects_data()) {
             Some(_) => out.line(&format!("  held by {holders}"))?,
             None => out.line(&format!("  any {} of {holders}", version.threshold))?,
+        }
+        if key.suite().is_ml_dsa() {
+            out.line(&format!("  {}", ml_dsa::never_refreshed(version.threshold)))?;
+            let mut lines = history.into_iter().flat_map(|history| ml_dsa::history(client, history, &version.roster));
+            lines.try_for_each(|line| out.line(&format!("  {line}")))?;
         }
         if let Some(needed) = key.holders_needed(version.number).filter(|_| purpose.maintains(version.state)) {
             let [attack, work] = seats::outcome(needed, client.trust().strictness());
@@ -169,7 +177,7 @@ fn print_key(
         if let Some(most) = view.policy.uses {
             out.line(&format!("  {} of {most} {} given out", version.uses, rules::counted(purpose)))?;
         }
-        print_shares(out, client, (version, origin), key.time_ms)?;
+        print_shares(out, client, key, version, origin)?;
         holders::warn_of(out, client, &view.name, version);
     }
     Ok(())
@@ -210,10 +218,10 @@ fn print_data(out: &Out, known: &ControlsView, version: KeyVersion, purpose: Key
 }
 
 /// What `key show` says of the shares of a version: who has them, what is left of earlier ones, what runs, how it came to this.
-fn print_shares(out: &Out, client: &Client, (version, origin): (&VersionView, KeyOrigin), now_ms: u64) -> Done {
+fn print_shares(out: &Out, client: &Client, key: &VerifiedKey, version: &VersionView, origin: KeyOrigin) -> Done {
     let names = |nodes: &[NodeId]| node_names(client, nodes).join(", ");
     if let Some(shares) = &version.shares {
-        let age = parse::format_age(now_ms.saturating_sub(shares.committed_ms));
+        let age = parse::format_age(key.time_ms.saturating_sub(shares.committed_ms));
         out.line(&format!("  shares of epoch {}, {age} old", shares.epoch))?;
         if !shares.stale.is_empty() {
             out.line(&format!("  without a share: {}", names(&shares.stale)))?;
@@ -227,7 +235,8 @@ fn print_shares(out: &Out, client: &Client, (version, origin): (&VersionView, Ke
     }
     let sets = version.shares.iter().flat_map(|shares| shares.out.iter().map(move |set| (shares, set)));
     for (shares, set) in sets {
-        if shares.epoch == set.epoch && version.destroy_ms.is_none() {
+        // The pieces of an ML-DSA key are the same in every epoch, so closing one protects nothing.
+        if (shares.epoch == set.epoch || key.suite().is_ml_dsa()) && version.destroy_ms.is_none() {
             continue;
         }
         let erased: Vec<NodeId> = set.erased.iter().copied().collect();

@@ -1,6 +1,7 @@
-//! `symbolon sign` and `verify`, and the option that chooses an RSA scheme.
+//! `symbolon sign` and `verify`, and their options for RSA and ML-DSA.
 
 mod json;
+mod ml_dsa;
 pub(super) mod rsa;
 pub(super) mod sign;
 pub(super) mod verify;

@@ -14,12 +14,14 @@ use symbolon_client::{Client, Error, KeyClass, Name, Signed, TaprootTweak};
 use symbolon_files::{input, is_stdio};
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::KeyVersion;
+use symbolon_protocol::internal::ml_dsa::MU_BYTES;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::request::MessageDigest;
 use symbolon_protocol::state::view::KeyView;
 use symbolon_protocol::{limits, payload};
 
 use super::json;
+use super::ml_dsa::ContextOptions;
 use super::rsa::RsaOptions;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::names::node_names;
@@ -53,8 +55,8 @@ pub(crate) struct Args {
     /// Namespace of an SSH signature, such as file or git [default: file]
     #[arg(long, value_name = "NS")]
     namespace: Option<String>,
-    /// FILE holds a digest, raw or in hexadecimal: of SHA-256, or the hash of --rsa-scheme. For ECDSA and RSA keys without a
-    /// payload rule; requires the role digest-signer
+    /// FILE holds a digest, raw or in hexadecimal: of SHA-256, the hash of --rsa-scheme, or for ML-DSA μ. For ECDSA, RSA and
+    /// ML-DSA keys without a payload rule; requires the role digest-signer
     #[arg(long, conflicts_with = "namespace")]
     digest: bool,
     /// Sign with this version and no other; an earlier one needs the key's --earlier-versions-sign [default: the active one]
@@ -65,6 +67,8 @@ pub(crate) struct Args {
     taproot: Option<TaprootTweak>,
     #[command(flatten)]
     rsa: RsaOptions,
+    #[command(flatten)]
+    ml_dsa: ContextOptions,
     /// Write the signature to a file
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
@@ -73,6 +77,11 @@ pub(crate) struct Args {
 impl Args {
     fn namespace(&self) -> &str {
         self.namespace.as_deref().unwrap_or(NAMESPACE)
+    }
+
+    /// The length of a digest for ECDSA or RSA.
+    fn digest_bytes(&self) -> usize {
+        self.rsa.rsa_scheme.unwrap_or_default().digest_bytes()
     }
 }
 
@@ -105,7 +114,16 @@ pub(crate) async fn run(context: &Context, mut args: Args) -> Done {
     if let Some(tweak) = args.taproot {
         client = client.with_taproot(tweak);
     }
+    if let Some(context) = args.ml_dsa.given() {
+        client = client.with_ml_dsa_context(context);
+    }
     let suite = client.suite_of(&key).await?;
+    if args.digest && !suite.is_ml_dsa() {
+        files
+            .iter()
+            .zip(&messages)
+            .try_for_each(|(file, digest)| check_digest(file, digest, &[args.digest_bytes()]))?;
+    }
     let payload_type = if args.format == SignatureFormat::Sshsig { "sshsig" } else { payload::RAW };
     suite.check_signs(payload_type)?;
     let (client, _) = args.rsa.apply(client, suite, payload_type)?;
@@ -253,20 +271,28 @@ fn only(found: Vec<(KeyState, Name)>) -> Result<Name, Error> {
 /// What is signed for a file.
 fn message(args: &Args, file: &Path) -> Done<Vec<u8>> {
     match args.format {
-        _ if args.digest => read_digest(file, &[args.rsa.rsa_scheme.unwrap_or_default().digest_bytes()]),
+        // The key's suite is not known yet.
+        _ if args.digest => match read_digest(file)? {
+            mu if mu.len() == MU_BYTES => Ok(mu),
+            digest => check_digest(file, &digest, &[args.digest_bytes()]).map(|()| digest),
+        },
         SignatureFormat::Sshsig => hashed(file, args.namespace()),
         SignatureFormat::Base64 | SignatureFormat::Raw => whole(file),
     }
 }
 
-/// A digest of one of these lengths, raw or as `sha256sum` prints it.
-pub(super) fn read_digest(file: &Path, lengths: &[usize]) -> Done<Vec<u8>> {
+/// A digest, raw or as `sha256sum` prints it.
+pub(super) fn read_digest(file: &Path) -> Done<Vec<u8>> {
     let bytes = files::read_small(file)?;
     let text = symbolon_files::text::decode(&bytes).unwrap_or_default();
     let digits = text.split_whitespace().next().filter(|_| text.trim().lines().count() == 1);
-    let digest = digits.and_then(|digits| hex::decode(digits).ok()).unwrap_or(bytes);
+    Ok(digits.and_then(|digits| hex::decode(digits).ok()).unwrap_or(bytes))
+}
+
+/// Refuses the digest from a file unless it has one of these lengths.
+pub(super) fn check_digest(file: &Path, digest: &[u8], lengths: &[usize]) -> Done {
     if lengths.contains(&digest.len()) {
-        return Ok(digest);
+        return Ok(());
     }
     let listed =
         |factor: usize| Vec::from_iter(lengths.iter().map(|length| (length * factor).to_string())).join(" or ");
@@ -278,7 +304,7 @@ pub(super) fn read_digest(file: &Path, lengths: &[usize]) -> Done<Vec<u8>> {
 fn whole(file: &Path) -> Done<Vec<u8>> {
     input::read(file, limits::MESSAGE_BYTES).map_err(|error| match error.kind() {
         std::io::ErrorKind::FileTooLarge => {
-            let hint = "use --format sshsig, or with an ECDSA or RSA key sign the file's SHA-256 with --digest";
+            let hint = "use --format sshsig, or with an ECDSA or RSA key sign the file's SHA-256 with --digest, or with an ML-DSA key its μ";
             Error::new(ErrorCode::TooLarge, format!("{}: {error}", file.display())).with_hint(hint).into()
         }
         _ => files::unreadable(file, &error),

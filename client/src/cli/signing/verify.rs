@@ -2,19 +2,21 @@
 
 use std::path::{Path, PathBuf};
 
+use super::ml_dsa::ContextOptions;
 use sha2::digest::DynDigest;
 use sha2::{Sha256, Sha384, Sha512};
-use symbolon_client::format::any::{AnySignature, parse_any_public, parse_any_signature};
+use symbolon_client::format::any::{AnySignature, has_ml_dsa_length, parse_any_public, parse_any_signature};
 use symbolon_client::verify::{
-    any_digest_signer, any_signed_bytes, any_signer, taproot_signer, verifies, verifies_any_digest,
+    any_digest_signer, any_signed_bytes, any_signer, ml_dsa_signer, taproot_signer, verifies, verifies_any_digest,
 };
 use symbolon_client::{Error, KeySuite, Name, TaprootTweak, VerifiedKey, VerifyingKey};
 use symbolon_files::input;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits;
+use symbolon_protocol::payload;
 
 use super::json;
-use super::sign::{NAMESPACE, read_digest};
+use super::sign::{NAMESPACE, check_digest, read_digest};
 use crate::cli::common::clients::read_public_key;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::names::versioned;
@@ -24,6 +26,8 @@ use crate::cli::common::{files, keys, parse};
 /// The largest signature file: a hybrid signature of 15 holders, in hexadecimal.
 pub(crate) const SIGNATURE_BYTES: usize = 256 * 1024;
 const SHORTEST_RSA_BYTES: usize = 256;
+/// μ depends on the public key, so the file is kept in memory for every version that may have signed it.
+const ML_DSA_FILE_BYTES: usize = 1 << 30;
 
 type Signer = symbolon_client::verify::Signer<VerifyingKey>;
 
@@ -69,12 +73,14 @@ pub(crate) struct Args {
     /// Required namespace of an SSH signature [default: file]
     #[arg(long, value_name = "NS")]
     namespace: Option<String>,
-    /// FILE holds the digest that an ECDSA or RSA key signed, raw or in hexadecimal
+    /// FILE holds the digest that an ECDSA, RSA or ML-DSA key signed, raw or in hexadecimal
     #[arg(long, conflicts_with_all = ["namespace", "taproot"])]
     digest: bool,
     /// Verify under the Taproot output key of a bip340 key: `bip86`, or the Merkle root of its scripts in hexadecimal
     #[arg(long, value_name = "TWEAK", value_parser = parse::taproot)]
     taproot: Option<TaprootTweak>,
+    #[command(flatten)]
+    ml_dsa: ContextOptions,
     #[command(flatten)]
     given: GivenKey,
 }
@@ -88,11 +94,16 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
         let key = args.taproot.map_or(Ok(key.clone()), |tweak| tweak.output_key(&key))?;
         check_named(&parsed, &key)?;
         let is_valid = match input.content(&args, key.suite())? {
+            Content::Message(message)
+                if let Some(context) = args.ml_dsa.given().filter(|_| key.suite().is_ml_dsa()) =>
+            {
+                context.verifies(&key, &message, &parsed.bytes)
+            }
             Content::Message(message) => verifies(&key, &message, &parsed.bytes),
             Content::Digests(all) => all.iter().any(|digest| verifies_any_digest(&key, digest, &parsed.bytes)),
         };
         if !is_valid {
-            return no_match(&args, &format!("the given public key, read as {}", key.suite()));
+            return no_match(&args, &format!("the given public key, read as {}{}", key.suite(), advice(key.suite())));
         }
         return print_verdict(context, &args, &parsed, &key, None);
     }
@@ -103,18 +114,32 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     }
     let signer = match (input.content(&args, key.suite())?, args.taproot) {
         (Content::Message(message), Some(tweak)) => taproot_signer(&key, tweak, &message, &parsed.bytes),
+        (Content::Message(message), None)
+            if let Some(context) = args.ml_dsa.given().filter(|_| key.suite().is_ml_dsa()) =>
+        {
+            ml_dsa_signer(&key, context, &message, &parsed.bytes)
+        }
         (Content::Message(message), None) => any_signer(&key, &message, &parsed.bytes),
         (Content::Digests(all), _) => all.iter().find_map(|digest| any_digest_signer(&key, digest, &parsed.bytes)),
     };
     let Some(signer) = signer else {
-        let tweak = if key.suite() == KeySuite::Bip340 { "; --taproot must be as it was for `sign`" } else { "" };
-        return no_match(&args, &format!("any certified version of key `{}`{tweak}", args.key));
+        let advice = advice(key.suite());
+        return no_match(&args, &format!("any certified version of key `{}`{advice}", args.key));
     };
     check_named(&parsed, &signer.public_key)?;
     if !signer.counts() && !args.allow_revoked {
         return withdrawn(&args.key, &signer);
     }
     print_verdict(context, &args, &parsed, &signer.public_key, Some((&key, &signer)))
+}
+
+/// What else a signature of this suite depends on.
+const fn advice(suite: KeySuite) -> &'static str {
+    match suite {
+        KeySuite::Bip340 => "; --taproot must be as it was for `sign`",
+        _ if suite.is_ml_dsa() => "; --ml-dsa-context must be as it was for `sign`",
+        _ => "",
+    }
 }
 
 fn no_match(args: &Args, under: &str) -> Done {
@@ -199,11 +224,17 @@ enum Input {
 
 impl Input {
     fn content(self, args: &Args, suite: KeySuite) -> Done<Content> {
+        args.ml_dsa.given().map_or(Ok(()), |context| context.check_for(suite, payload::RAW))?;
         match self {
             Self::Read(Content::Digests(_)) if !suite.spec().signs_digests => {
                 usage(format!("a key of suite {suite} signs no digests"), "give the signed file, without --digest")
             }
             Self::Read(content) => Ok(content),
+            Self::Large(_) if suite.is_ml_dsa() => {
+                let message =
+                    format!("the signature is not of {suite}, or the file has more than {ML_DSA_FILE_BYTES} bytes");
+                Err(Error::new(ErrorCode::VerificationFailed, message).with_hint("give its μ, with --digest").into())
+            }
             Self::Large(mut rest) if suite.spec().signs_digests => {
                 std::io::copy(&mut rest, &mut std::io::sink())
                     .map_err(|error| files::unreadable(&args.file, &error))?;
@@ -213,7 +244,7 @@ impl Input {
                 let message = format!("the file has more than {} bytes", limits::MESSAGE_BYTES);
                 fail(
                     ErrorCode::VerificationFailed,
-                    format!("{message}: only SSH, ECDSA and RSA signatures support files this large"),
+                    format!("{message}: only SSH, ECDSA, RSA and ML-DSA signatures support files this large"),
                 )
             }
         }
@@ -230,12 +261,15 @@ fn read_input(args: &Args, parsed: &AnySignature) -> Done<Input> {
     }
     if args.digest {
         let lengths = Vec::from_iter(hashers.iter().map(|hasher| hasher.output_size()));
-        return Ok(Input::Read(Content::Digests(vec![read_digest(&args.file, &lengths)?])));
+        let digest = read_digest(&args.file)?;
+        check_digest(&args.file, &digest, &lengths)?;
+        return Ok(Input::Read(Content::Digests(vec![digest])));
     }
     let mut file = Hashing { file: files::open(&args.file)?, hashers };
     // An SSH signature has its own hash of the file.
     let mut source: &mut dyn std::io::Read = if parsed.ssh.is_some() { &mut file.file } else { &mut file };
-    let read = any_signed_bytes(parsed, &mut source, limits::MESSAGE_BYTES);
+    let limit = if has_ml_dsa_length(&parsed.bytes) { ML_DSA_FILE_BYTES } else { limits::MESSAGE_BYTES };
+    let read = any_signed_bytes(parsed, &mut source, limit);
     match read.map_err(|error| files::unreadable(&args.file, &error))? {
         Ok(Some(message)) => Ok(Input::Read(Content::Message(message))),
         Ok(None) => Ok(Input::Large(file)),
@@ -286,6 +320,9 @@ fn print_verdict(
             let what = versioned(&args.key, signer.version);
             context.out.line(&format!("good signature by {what} ({})", signer.state))
         }
+        None if public_key.suite().is_ml_dsa() => context
+            .out
+            .line(&format!("good signature by the key with fingerprint {}", keys::fingerprints(public_key).0)),
         None => context.out.line(&format!("good signature by {public_key}")),
     }
 }
@@ -324,6 +361,7 @@ mod tests {
         let args = |file: &str, signature: &str, public_key: Option<&str>| Args {
             digest: false,
             taproot: None,
+            ml_dsa: ContextOptions::default(),
             key: Name::new("release").unwrap(),
             file: file.into(),
             signature: signature.to_owned(),

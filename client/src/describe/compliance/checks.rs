@@ -240,9 +240,14 @@ fn split_knowledge(evidence: &Evidence) -> Vec<Option<Finding>> {
             "symbolon key show KEY",
         ),
         evidence.keys_to_fix(
-            |key| key.is_in_use() && !key.is_refreshed,
+            |key| key.is_in_use() && !key.is_refreshed && !key.suite().is_ml_dsa(),
             "The shares of these keys are never refreshed, so they can be stolen one at a time.",
             "symbolon key policy KEY --refresh-every 30d",
+        ),
+        evidence.keys_that(
+            |key| key.is_in_use() && key.suite().is_ml_dsa(),
+            Status::NeedsEvidence,
+            "The shares of ML-DSA keys cannot be refreshed. Show that these keys are rotated after any node is lost or compromised.",
         ),
         evidence.keys_that(
             |key| key.in_use().any(|version| version.origin == KeyOrigin::Imported),
@@ -349,19 +354,19 @@ fn escrow(evidence: &Evidence) -> Vec<Option<Finding>> {
 fn resilience(evidence: &Evidence) -> Vec<Option<Finding>> {
     let is_tight =
         |key: &Key| !key.is_log_key() && key.in_use().any(|version| version.holders.len() <= version.threshold);
-    let is_hybrid = |key: &Key| key.suite() == KeySuite::Ed25519MlDsa65;
+    let has_fixed_shape = |key: &Key| key.suite() == KeySuite::Ed25519MlDsa65 || key.suite().is_ml_dsa();
     let lacks_reachable =
         |version: &Version| version.holders.intersection(&evidence.reachable).count() <= version.threshold;
     let reason =
         "These keys need every holder. Heal them if they are degraded; otherwise add holders or lower the threshold.";
     vec![
         evidence.keys_to_fix(
-            |key| is_tight(key) && !is_hybrid(key),
+            |key| is_tight(key) && !has_fixed_shape(key),
             reason,
             "symbolon key reshare KEY --roster NODE,... --threshold COUNT",
         ),
         evidence.keys_to_fix(
-            |key| is_tight(key) && is_hybrid(key),
+            |key| is_tight(key) && has_fixed_shape(key),
             reason,
             "symbolon key rotate KEY --roster NODE,... --threshold COUNT",
         ),

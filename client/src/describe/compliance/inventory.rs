@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use symbolon_protocol::id::{KeyId, KeyVersion, Name, NodeId};
+use symbolon_protocol::internal::ml_dsa;
 use symbolon_protocol::internal::seats::SeatHistory;
 use symbolon_protocol::kind::KeyOrigin;
 use symbolon_protocol::lifecycle::KeyState;
@@ -77,6 +78,13 @@ impl Key {
 
     pub fn is_in_use(&self) -> bool {
         self.in_use().next().is_some()
+    }
+
+    /// Whether it is ML-DSA, and a lost node had a seat of a version that verifiers still trust.
+    pub fn has_lost_ml_dsa_seats(&self) -> bool {
+        let is_weakened =
+            |version: &Version| ml_dsa::is_trusted(version.state) && version.quantum_margin < version.threshold;
+        self.id.suite().is_ml_dsa() && self.versions.iter().any(is_weakened)
     }
 
     async fn of(client: &Client, key: VerifiedKey) -> Result<Self, Error> {

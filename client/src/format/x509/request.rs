@@ -92,7 +92,7 @@ pub fn parse(der: &[u8]) -> Result<Request, String> {
     let malformed = |error: der::Error| format!("not a PKCS#10 certificate request: {error}");
     let request = CertReq::from_der(der).map_err(malformed)?;
     if !is_self_signed(der, &request).map_err(malformed)? {
-        let supported = "RSA of 2048 to 8192 bits, P-256, P-384 or P-521, with SHA-2; or Ed25519";
+        let supported = "RSA of 2048 to 8192 bits, P-256, P-384 or P-521, with SHA-2; Ed25519; or ML-DSA";
         return Err(format!("its signature is wrong, or its algorithm is not one of: {supported}"));
     }
     let mut extensions = Vec::new();

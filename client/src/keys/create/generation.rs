@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::{KeyId, KeyVersion, Name, NodeId, RequestId};
+use symbolon_protocol::internal::ml_dsa;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::membership::Membership;
 use symbolon_protocol::outcome::Outcome;
@@ -54,6 +55,12 @@ impl NewKey {
     #[must_use]
     pub fn new(plan: RosterPlan) -> Self {
         Self { plan, tags: BTreeMap::new(), expires_ms: None, policy: KeyPolicy::for_new_key(), ceremony: None }
+    }
+
+    /// Like [`NewKey::new`], for a key of this suite. An ML-DSA key gets no refresh interval.
+    #[must_use]
+    pub fn for_suite(plan: RosterPlan, suite: KeySuite) -> Self {
+        Self { policy: KeyPolicy::for_new_key().preset_for(suite), ..Self::new(plan) }
     }
 
     pub(super) fn into_action(self, name: &Name) -> Action {
@@ -173,6 +180,24 @@ impl Client {
     pub async fn plan(&self, name: &Name, options: &PlanOptions) -> Result<RosterPlan, Error> {
         let Candidates { membership, reachable } = self.candidates(options).await?;
         Ok(roster::plan(name, &membership.members, options, &reachable)?)
+    }
+
+    /// Like [`Client::plan`], for a key of any suite. RSA is as in [`Client::plan_rsa`]. ML-DSA is shared 3 of 5 by
+    /// default, or 2 of 3 in a cluster of fewer than five nodes.
+    ///
+    /// # Errors
+    /// As [`Client::plan`], and `invalid_argument` for a shape that the suite cannot have.
+    pub async fn plan_for(&self, name: &Name, suite: KeySuite, options: &PlanOptions) -> Result<RosterPlan, Error> {
+        if suite == KeySuite::Rsa {
+            return self.plan_rsa(name, options).await;
+        }
+        let Candidates { membership, reachable } = self.candidates(options).await?;
+        let options = options.for_suite(suite, membership.members.len());
+        let plan = roster::plan(name, &membership.members, &options, &reachable)?;
+        if suite.is_ml_dsa() {
+            ml_dsa::check_shape(plan.threshold, plan.roster.len())?;
+        }
+        Ok(plan)
     }
 
     /// Plans the holders of a new version: those of the previous version, unless the options say otherwise.

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::Name;
+use symbolon_protocol::internal::ml_dsa;
 use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::request::KeyPolicy;
 use symbolon_protocol::request::Planned;
 pub use symbolon_protocol::suite::migration::{Party, Statement};
 use symbolon_protocol::suite::{KeySuite, migration};
@@ -98,9 +100,19 @@ impl Client {
         // Anyone who may create keys can set the tag, so a key to resume with must be no weaker than the old one.
         let holders =
             |key: &VerifiedKey| key.any_current().map(|current| (current.core.threshold, current.core.roster.clone()));
+        let mut policy = old.view.policy.clone().preset_for(suite);
+        if old.suite().is_ml_dsa() && !suite.is_ml_dsa() {
+            let of_class = match policy.class {
+                Some(class) => {
+                    self.classes().await?.remove(&class).map_or_else(|| class.policy(), |rules| rules.policy)
+                }
+                None => KeyPolicy::for_new_key(),
+            };
+            policy.refresh_every_ms = of_class.refresh_every_ms;
+        }
         let is_successor = |key: &VerifiedKey| {
             key.view.tags.get(PREDECESSOR) == Some(&predecessor)
-                && (key.suite(), &key.view.policy, holders(key)) == (suite, &old.view.policy, holders(old))
+                && (key.suite(), &key.view.policy, holders(key)) == (suite, &policy, holders(old))
         };
         let is_taken = || {
             let message = format!(
@@ -116,8 +128,13 @@ impl Client {
             Err(error) => return Err(error),
         }
         let mut key = NewKey::new(self.plan_rotation(old, &PlanOptions::default()).await?);
+        if suite.is_ml_dsa() {
+            let hint = format!("a successor has the same holders: run `symbolon key reshare {predecessor}` first");
+            ml_dsa::check_shape(key.plan.threshold, key.plan.roster.len())
+                .map_err(|refusal| Error::from(refusal).with_hint(hint))?;
+        }
         key.tags = old.view.tags.clone();
-        key.policy = old.view.policy.clone();
+        key.policy = policy.clone();
         key.tags.insert(PREDECESSOR.to_owned(), predecessor.clone());
         let is_backed_up =
             self.backups_of(&old.view.name).await?.keys.iter().any(|key| key.inclusion.is_effective(old.time_ms));

@@ -14,6 +14,7 @@ use symbolon_protocol::id::{Digest, Name, NodeId, Threshold};
 use symbolon_protocol::identity::tagged_hash;
 use symbolon_protocol::limits;
 use symbolon_protocol::request::{Quorum, RosterPlan};
+use symbolon_protocol::suite::KeySuite;
 
 /// A caller's choices about the holders of a key. Every field is optional.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -27,6 +28,23 @@ pub struct PlanOptions {
     pub holders: Option<usize>,
     /// The fraction of a new key's holders that its class requires, used if no threshold is given.
     pub quorum: Option<Quorum>,
+}
+
+impl PlanOptions {
+    /// These options, with the number of holders that a suite needs if they leave it open. That is 2t-1 for ML-DSA.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_suite(&self, suite: KeySuite, members: usize) -> Self {
+        let holders = match self.threshold {
+            _ if !suite.is_ml_dsa() || self.holders.is_some() => self.holders,
+            Some(2) => Some(3),
+            Some(3) => Some(members.min(5)),
+            // Two thirds of five would be four.
+            _ if members >= 5 && self.quorum.is_none_or(|quorum| quorum.of(5) == 3) => Some(5),
+            _ => Some(3),
+        };
+        Self { holders, ..self.clone() }
+    }
 }
 
 /// Who holds the shares of a version.

@@ -12,6 +12,7 @@ use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::{Epoch, KeyId, KeyVersion, Name, NodeId, RequestId};
 use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::internal::seats::min_holders;
 use symbolon_protocol::limits;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{Action, RosterPlan, VersionSelector};
@@ -310,9 +311,9 @@ impl Client {
             return Err(self.too_few(ErrorCode::BelowThreshold, &message, (present(holders), threshold.get()), absent));
         }
         let n = plan.roster.len();
-        let seated = key.any_certified(version).filter(|_| key.has_seats(version));
-        let writers = seated.map_or(0, |certified| certified.core.holders_needed().to_write);
-        let needed = plan.roster.len().min(writers.max(plan.threshold.get() + 1));
+        let needed = key
+            .any_certified(version)
+            .map_or(n.min(plan.threshold.get() + 1), |certified| min_holders(&certified.core, n, plan.threshold));
         let reached = present(&plan.roster);
         if reached < needed {
             let message =

@@ -197,9 +197,9 @@ impl<P: Platform> PeerRouter<P> {
                 charge(limits::PEER_CALLS)?;
                 Box::pin(self.inbound.transfer_leadership(from, &request.0)).await.map(|()| encode(&WorkAnswer::Taken))
             }
-            PeerCall::RsaGeneration(message) => {
+            PeerCall::GenerationRound(message) => {
                 charge(limits::PEER_CALLS)?;
-                self.attempts.deliver(Message::rsa(from, message));
+                self.attempts.deliver(Message::round(from, message));
                 Ok(encode(&WorkAnswer::Taken))
             }
             PeerCall::Tick => {

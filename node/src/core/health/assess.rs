@@ -87,7 +87,7 @@ fn unreadable_shares(vitals: &Vitals) -> Option<Problem> {
 }
 
 fn worn_shares(vitals: &Vitals) -> Option<Problem> {
-    let detail = format!("{} has made more signatures with one P-256 version than is advised", vitals.name);
+    let detail = format!("{} has made more signatures with one P-256 or ML-DSA version than is advised", vitals.name);
     Problem::new(Condition::SharesWorn, detail).of_keys(vitals.ecdsa.worn.iter().cloned())
 }
 

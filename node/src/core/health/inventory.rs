@@ -8,7 +8,7 @@ use symbolon_protocol::error::Refusal;
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, Name, NodeId};
 use symbolon_protocol::internal::backup::Exposure;
 use symbolon_protocol::internal::seats::{SeatHistory, WriteMargin, can_keep_seats};
-use symbolon_protocol::internal::{earlier, lacks_ml_dsa_keys, prf_key_exposed_to};
+use symbolon_protocol::internal::{earlier, lacks_ml_dsa_keys, ml_dsa, prf_key_exposed_to};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::limits;
 use symbolon_protocol::policy::KeyFacts;
@@ -358,6 +358,12 @@ impl<P: Platform> KeyInventory<P> {
                     let history = SeatHistory::of(&self.cx.tables(), version)?.filter(SeatHistory::has_lost_seats);
                     seat_margins.extend(history.map(|history| history.margin()).filter(|margin| *margin > 0));
                 }
+            }
+        }
+        if id.suite().is_ml_dsa() {
+            for version in records::versions(&self.cx.tables(), &id)?.iter().filter(|it| ml_dsa::is_trusted(it.state)) {
+                let history = SeatHistory::of(&self.cx.tables(), version)?.filter(SeatHistory::has_lost_seats);
+                seat_margins.extend(history.map(|history| history.margin()));
             }
         }
         let is_maintained = purpose.maintains(state) || !sharings.is_empty();

@@ -46,6 +46,8 @@ pub(super) struct KeyHealth {
     pub(super) exposed_prf_keys: BTreeSet<Name>,
     /// The keys that have lost a seat, by the number of holders that an attacker without the curve still needs.
     pub(super) lost_seats: BTreeMap<usize, BTreeSet<Name>>,
+    /// The same for ML-DSA keys.
+    pub(super) lost_ml_dsa_seats: BTreeMap<usize, BTreeSet<Name>>,
     pub(super) backup: BackupHealth,
 }
 
@@ -65,7 +67,9 @@ impl KeyHealth {
             health.needs_rotation.extend(key.needs_rotation.then(name));
             health.exposed_prf_keys.extend(key.has_exposed_prf_key.then(name));
             if let Some(margin) = key.seat_margin {
-                health.lost_seats.entry(margin).or_default().insert(name());
+                let lost =
+                    if key.id.suite().is_ml_dsa() { &mut health.lost_ml_dsa_seats } else { &mut health.lost_seats };
+                lost.entry(margin).or_default().insert(name());
             }
             health.expiring += usize::from(key.is_expiring(now_ms));
             let upcoming = key.warnings(now_ms).into_iter();
@@ -88,7 +92,7 @@ impl KeyHealth {
             self.write_margins.iter().filter(move |(_, margin)| wanted(*margin)).map(|(key, _)| key.clone())
         };
         let stopped = format!(
-            "automatic rotation has stopped at {SCHEDULED_VERSIONS} versions, or because its holders cannot generate RSA \
+            "automatic rotation has stopped at {SCHEDULED_VERSIONS} versions, or because its holders cannot generate its suite \
              or keep its quantum threshold"
         );
         let shared = [
@@ -137,9 +141,20 @@ impl KeyHealth {
             Problem { subject: margin.to_string(), ..Problem::new(Condition::SeatsLost, detail) }
                 .of_keys(keys.iter().cloned())
         });
+        let lost_ml_dsa_seats = self.lost_ml_dsa_seats.iter().map(|(margin, keys)| {
+            let detail = match margin {
+                0 => "lost nodes, or those from before a restore, had enough seats for the whole key".to_owned(),
+                _ => format!(
+                    "a lost node had a seat, which no refresh replaces: an attacker who has it needs {margin} more"
+                ),
+            };
+            Problem { subject: margin.to_string(), ..Problem::new(Condition::MlDsaSeatsLost, detail) }
+                .of_keys(keys.iter().cloned())
+        });
         shared
             .into_iter()
             .chain(lost_seats)
+            .chain(lost_ml_dsa_seats)
             .chain(self.backup.problems())
             .chain(expired)
             .chain(upcoming)

@@ -233,7 +233,7 @@ impl<P: Platform> ShareStore<P> {
         })?;
         let mut batch = Batch::default();
         batch.remove(Column::Private, record.to_vec());
-        if key.suite().is_ecdsa() {
+        if key.suite().is_ecdsa() || key.suite().is_ml_dsa() {
             batch.remove(Column::Private, private::share_uses(&key, version, epoch));
             // The count of the version outlives a refresh.
             let stored = self.cx.version_record(&key, version).or_stop(&self.cx)?;

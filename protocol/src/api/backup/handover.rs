@@ -160,15 +160,19 @@ impl Accepted<'_> {
         let pieces = base.pieces();
         let Some(seats) = pieces.seats() else { return Ok((base, self.terms.threshold_for(old))) };
         let filled = seats.at_restore(&self.terms.roster).len();
-        if self.too_few_seats == TooFewSeats::Merge && filled < seats.writers(old) {
+        // All pieces of an ML-DSA version together are its private key.
+        let can_merge = base.has_prf_keys();
+        if can_merge && self.too_few_seats == TooFewSeats::Merge && filled < seats.writers(old) {
             return Ok((base.with_pieces(pieces.placed(|_| Placement::Merged)), self.terms.threshold_for(old)));
         }
         if filled >= old.get() {
             return Ok((base, Some(old)));
         }
+        let merge = ", or have every dealer add --merge-seats, which lowers its quantum threshold to 1";
+        let otherwise = if can_merge { merge } else { "" };
         let message = format!(
             "version {} of key `{}` needs {old} of its {} seats filled, and the new cluster fills {filled}: restore to \
-             more nodes, or have every dealer add --merge-seats, which lowers its quantum threshold to 1",
+             more nodes{otherwise}",
             base.version,
             base.name,
             seats.count()

@@ -9,6 +9,7 @@ use crate::base::limits;
 use crate::command::statement::Statement;
 use crate::format::v1::genesis::valid_address;
 use crate::format::v1::key::Purpose;
+use crate::model::suite::MlDsaContext;
 use crate::model::{deletion, payload};
 
 /// Refuses a request with `invalid_argument`.
@@ -16,14 +17,24 @@ pub(super) fn invalid<T>(message: impl Into<String>) -> Result<T, Refusal> {
     Err(Refusal::new(ErrorCode::InvalidArgument, message))
 }
 
-/// Validates a request body. `is_in_log` is set when the request is applied from a log entry.
-pub(super) fn check_body(body: &RequestBody<impl AsCommand>, is_in_log: bool) -> Result<(), Refusal> {
+/// Where a request is validated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Checked {
+    /// On arrival, by the newest rules.
+    OnArrival,
+    /// In a log entry, under a state version that has ML-DSA or not.
+    InLog { has_ml_dsa: bool },
+}
+
+/// Validates a request body.
+pub(super) fn check_body(body: &RequestBody<impl AsCommand>, checked: Checked) -> Result<(), Refusal> {
+    let is_in_log = checked != Checked::OnArrival;
     check_validity_period(body)?;
     check_payload_type(body, is_in_log)?;
     if is_signing(body) && body.purpose == Purpose::Checkpoint {
         Statement::from_context(&body.context)?;
     } else {
-        check_context(&body.context)?;
+        check_context(&body.context, checked)?;
     }
     let command = body.action.as_command();
     check_key_and_messages(body, &command)?;
@@ -214,8 +225,13 @@ pub(super) fn check_page(limit: u32, after: &str) -> Result<(), Refusal> {
 }
 
 /// Checks the limits on a request's attributes.
-fn check_context(context: &BTreeMap<String, String>) -> Result<(), Refusal> {
-    if context.len() <= limits::CONTEXT && context.iter().all(|(name, value)| is_valid_pair(name, value)) {
+fn check_context(context: &BTreeMap<String, String>, checked: Checked) -> Result<(), Refusal> {
+    let has_ml_dsa = checked != Checked::InLog { has_ml_dsa: false };
+    let is_valid = |(name, value): (&String, &String)| {
+        is_valid_pair(name, value)
+            || (has_ml_dsa && name == MlDsaContext::ATTRIBUTE && value.len() <= 2 * MlDsaContext::MAX_BYTES)
+    };
+    if context.len() <= limits::CONTEXT && context.iter().all(is_valid) {
         return Ok(());
     }
     let most = limits::CONTEXT;

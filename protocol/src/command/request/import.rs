@@ -82,7 +82,9 @@ impl Area for ImportCommand {
 
     fn check(&self) -> Result<(), Refusal> {
         match self {
-            Self::Begin { public_key, .. } if public_key.suite().spec().has_holder_keys => {
+            Self::Begin { public_key, .. }
+                if public_key.suite().spec().has_holder_keys || public_key.suite().is_ml_dsa() =>
+            {
                 invalid(format!("a key of suite {} cannot be imported", public_key.suite()))
             }
             Self::Begin {

@@ -7,6 +7,7 @@ use crate::format::v1::payload::ContentRule;
 use crate::model::class::KeyClass;
 use crate::model::kind::KeyKind;
 use crate::model::purpose::KeyPurpose;
+use crate::model::suite::KeySuite;
 
 /// A key's lifecycle settings, limits and payload rule. Who may use the key is decided separately.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,6 +77,12 @@ impl KeyPolicy {
         Self { refresh_every_ms: Some(limits::DEFAULT_REFRESH_MS), ..Self::default() }
     }
 
+    /// This policy as a preset for a key of a suite: without a refresh interval if the suite is ML-DSA.
+    #[must_use]
+    pub fn preset_for(self, suite: KeySuite) -> Self {
+        Self { refresh_every_ms: self.refresh_every_ms.filter(|_| !suite.is_ml_dsa()), ..self }
+    }
+
     /// Checks the limits.
     ///
     /// # Errors
@@ -111,6 +118,11 @@ impl KeyPolicy {
     #[doc(hidden)] // shared with the command line
     pub fn check_for(&self, kind: KeyKind) -> Result<(), Refusal> {
         kind.suite().check_signs(self.content.name())?;
+        if kind.suite().is_ml_dsa() && self.refresh_every_ms.is_some() {
+            return invalid(
+                "the shares of an ML-DSA key cannot be refreshed: give it no refresh interval, and rotate it",
+            );
+        }
         let purpose = kind.purpose();
         let what = if purpose.protects_data() && self.content != ContentRule::Raw {
             "payload rule"

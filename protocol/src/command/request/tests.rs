@@ -1,5 +1,6 @@
 //! Requests that are refused, and one that is not.
 
+use super::check::{Checked, check_body};
 use super::*;
 use crate::base::id::Name;
 use crate::base::identity::Identity;
@@ -100,13 +101,27 @@ fn attributes_of_a_request_keep_the_limits() {
 }
 
 #[test]
+fn earlier_releases_are_not_shown_a_request_with_a_long_ml_dsa_context() {
+    let identity = Identity::from_seed(&[1; 32]);
+    let known_at = |bytes: usize| {
+        let context = [(crate::suite::MlDsaContext::ATTRIBUTE.to_owned(), "07".repeat(bytes))].into();
+        let request = SignedRequest::sign(&RequestBody { context, ..body(&identity) }, &identity);
+        [4, 5].map(|version| crate::internal::is_known_at(version, &request))
+    };
+    assert_eq!([32, 33].map(known_at), [[true, true], [false, true]]);
+}
+
+#[test]
 fn a_filter_names_a_long_subject_only_outside_the_log() {
     use crate::command::query::{Filter, Page, Question};
     let filter = Filter { client: Some(format!("ci:{}", "s".repeat(200))), ..Filter::default() };
     let action = Action::Audit(Question::Log { page: Page { from: 0, down: false, limit: 1 }, filter });
     let body =
         RequestBody::for_test(ClusterId::from_bytes([7; 32]), Identity::from_seed(&[1; 32]).public(), 1_000, action);
-    assert_eq!([false, true].map(|is_in_log| super::check::check_body(&body, is_in_log).is_ok()), [true, false]);
+    assert_eq!(
+        [Checked::OnArrival, Checked::InLog { has_ml_dsa: true }].map(|checked| check_body(&body, checked).is_ok()),
+        [true, false]
+    );
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Request validation, which every request passes: encoding, limits, cluster id, supported features and signatures.
 
+use super::check::Checked;
 use super::config::ConfigCommand;
 use super::{
     AsCommand, CatalogCommand, Command, RequestBody, RequestSignature, RestoreCommand, SecretCommand, SignatureRole,
@@ -60,7 +61,7 @@ struct Unverified<'a, A> {
     /// The requester's signature, which claims to be from the client in the body.
     signature: &'a Signature,
     factor: Option<RequestSignature>,
-    is_in_log: bool,
+    checked: Checked,
 }
 
 pub(super) fn bad_signature<T>(message: &str) -> Result<T, Refusal> {
@@ -97,8 +98,12 @@ impl SignedRequest {
     }
 
     /// Verifies a request from a log entry, for `apply`. Payload types that never enter the log are refused.
-    pub(crate) fn verify_committed(&self, cluster: &ClusterId) -> Result<VerifiedRequest<Command>, Refusal> {
-        Unverified { is_in_log: true, ..self.parse(cluster)? }.verify()
+    pub(crate) fn verify_committed(
+        &self,
+        cluster: &ClusterId,
+        has_ml_dsa: bool,
+    ) -> Result<VerifiedRequest<Command>, Refusal> {
+        Unverified { checked: Checked::InLog { has_ml_dsa }, ..self.parse(cluster)? }.verify()
     }
 
     /// Verifies each request as [`SignedRequest::verify`] does, in order, but faster through batch verification. Not
@@ -183,7 +188,7 @@ impl SignedRequest {
         if signature.role != SignatureRole::Requester || signature.signer != body.client {
             return bad_signature("the request was not signed by the client that it names");
         }
-        Ok(Unverified { request: self, body, signature: &signature.signature, factor, is_in_log: false })
+        Ok(Unverified { request: self, body, signature: &signature.signature, factor, checked: Checked::OnArrival })
     }
 }
 
@@ -196,7 +201,7 @@ impl<A: AsCommand> Unverified<'_, A> {
 
     /// Completes validation, given whether the requester's signature is valid.
     fn finish(self, is_signed: bool) -> Result<VerifiedRequest<A>, Refusal> {
-        let Self { request, body, factor, is_in_log, .. } = self;
+        let Self { request, body, factor, checked, .. } = self;
         if !is_signed {
             return bad_signature("the signature over the request does not verify");
         }
@@ -207,7 +212,7 @@ impl<A: AsCommand> Unverified<'_, A> {
             }
             factor.check_factor(&body.cluster, &request.body.0, &digest)?;
         }
-        check::check_body(&body, is_in_log)?;
+        check::check_body(&body, checked)?;
         Ok(VerifiedRequest::new(body, digest, factor))
     }
 }

@@ -92,6 +92,9 @@ impl CertificateCore {
     }
     /// Decodes the public key and verifying shares; `None` if words are missing or malformed.
     pub(crate) fn public_shares<G: Group>(&self) -> Option<PublicShares<G>> {
+        if self.key.suite().is_ml_dsa() {
+            return PublicShares::of_ml_dsa(self);
+        }
         PublicShares::from_words(&self.roster, self.public_key, self.split_words().0)
     }
     /// The verifying share of a node of the roster, as a whole point.
@@ -106,8 +109,10 @@ impl CertificateCore {
             Rsa => self.rsa_sharing().ok().map(|_| Vec::new()),
         );
         self.is_seating_valid()
-            && holder_keys.is_some_and(|keys| {
-                if suite.spec().has_holder_keys { quorum::is_well_formed(&keys) } else { keys.is_empty() }
+            && holder_keys.is_some_and(|keys| match suite {
+                _ if suite.is_ml_dsa() => self.is_ml_dsa_valid(),
+                _ if suite.spec().has_holder_keys => quorum::is_well_formed(&keys),
+                _ => keys.is_empty(),
             })
     }
     /// Whether the roster, holders, threshold and verifying shares fit together.

@@ -18,10 +18,16 @@ impl CertificateCore {
         if self.rsa_generation_threshold().is_some() { KeyOrigin::Generated } else { self.key.origin_of(self.version) }
     }
 
-    /// Whether the version has PRF keys beside its shares, so that its data resists a quantum computer.
+    /// Whether the version has pieces beside its shares, which resist a quantum computer: PRF keys, or those of an ML-DSA
+    /// key.
     #[must_use]
     pub fn is_post_quantum(&self) -> bool {
         self.has_seating() || self.prf_commitment().is_some()
+    }
+
+    /// Whether the version is post-quantum, and protects data.
+    pub(crate) fn has_prf_keys(&self) -> bool {
+        self.is_post_quantum() && self.key.purpose().can_be_post_quantum()
     }
 
     pub(in crate::format) fn prf_commitment(&self) -> Option<PrfCommitment> {

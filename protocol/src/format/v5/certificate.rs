@@ -57,25 +57,29 @@ impl Wire for Extensions {
 }
 
 impl CertificateCore {
-    /// How many holders it takes to attack this version of a key that protects data, and to use it.
+    /// How many holders it takes to attack this version, and to use it.
     #[must_use]
     pub fn holders_needed(&self) -> HoldersNeeded {
         let tolerance = self.pieces().seats().map_or(0, |seats| usize::from(seats.tolerance()));
         HoldersNeeded::new(self.key.purpose(), self.threshold, usize::from(self.is_post_quantum()) + tolerance)
     }
 
-    /// The number of the version's seats, if its holders have different PRF keys. It then keeps its threshold, and has
+    /// The number of the version's seats, if its holders have different pieces. It then keeps its threshold, and has
     /// no more holders than that number.
     #[must_use]
     pub fn seats(&self) -> Option<usize> {
         self.pieces().seats().map(|seats| seats.count())
     }
 
-    /// `verifying_shares` as the words of the sharing, and the words with the extensions of a key that protects data.
+    /// `verifying_shares` as the words of the sharing, and the words with the extensions of a version with seats.
     pub(crate) fn split_words(&self) -> (&[Word], &[Word]) {
         let words = self.verifying_shares.as_slice();
-        let split = words.split_at_checked(self.roster.len()).filter(|_| self.key.purpose().can_be_post_quantum());
-        split.unwrap_or((words, &[]))
+        let beyond_shares = match self.key.suite().ml_dsa_level() {
+            Some(level) => 1 + level.public_key_bytes() / size_of::<Word>(),
+            None if self.key.purpose().can_be_post_quantum() => 0,
+            None => return (words, &[]),
+        };
+        words.split_at_checked(self.roster.len() + beyond_shares).unwrap_or((words, &[]))
     }
 
     /// Whether the version was generated with seats, which a restore may have merged since.
@@ -89,7 +93,11 @@ impl CertificateCore {
     #[doc(hidden)]
     #[must_use]
     pub fn extension_name(&self) -> &'static str {
-        if self.has_seating() { "a key with seats" } else { "a generated RSA key" }
+        match self.key.suite() {
+            suite if suite.is_ml_dsa() => "an ML-DSA key",
+            _ if self.has_seating() => "a key with seats",
+            _ => "a generated RSA key",
+        }
     }
 
     fn seating(&self) -> Option<Seating> {

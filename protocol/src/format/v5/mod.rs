@@ -2,6 +2,7 @@
 
 pub(crate) mod certificate;
 pub(crate) mod enrolment;
+mod ml_dsa;
 pub(crate) mod statement;
 pub(crate) mod strictness;
 pub(crate) mod switch;

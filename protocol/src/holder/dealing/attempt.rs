@@ -6,7 +6,7 @@ use std::mem;
 use rand_core::CryptoRngCore;
 
 use super::message::{Body, GENERATE_CALL, SUBSHARE_CALL, send};
-use super::rsa::RsaRun;
+use super::seeded::{self, SeededRun};
 use super::{Effect, Event, Host, Message, ShareId, reconcile};
 use crate::base::id::NodeId;
 use crate::base::step::Step;
@@ -83,7 +83,7 @@ pub struct Attempt {
 enum State {
     New,
     Generating(Box<Generate>),
-    GeneratingRsa(Box<RsaRun>),
+    GeneratingFromSeeds(Box<SeededRun>),
     Resharing(Box<Redistribute>),
     /// The node restarted after staging its share. Only the READY vote is left to repeat.
     Resumed(OwnVotes),
@@ -131,8 +131,10 @@ impl Attempt {
     #[must_use]
     pub fn workload(&self, input: &Input) -> Workload {
         match (&self.state, input) {
-            (State::GeneratingRsa(run), Input::Tick) if run.can_advance() => Workload::Background,
-            (State::GeneratingRsa(_), Input::Tick | Input::Log | Input::Message(_)) => Workload::Light,
+            (State::GeneratingFromSeeds(run), Input::Tick) if run.can_advance() => {
+                if self.ceremony.key.suite() == KeySuite::Rsa { Workload::Background } else { Workload::Heavy }
+            }
+            (State::GeneratingFromSeeds(_), Input::Tick | Input::Log | Input::Message(_)) => Workload::Light,
             _ if self.ceremony.key.suite() == KeySuite::Rsa => Workload::Worker,
             _ if self.is_expensive(input) => Workload::Heavy,
             _ => Workload::Light,
@@ -152,14 +154,14 @@ impl Attempt {
     #[doc(hidden)]
     #[must_use]
     pub fn signs_of_life(&self) -> Vec<Effect> {
-        if let State::GeneratingRsa(run) = &self.state { run.signs_of_life() } else { Vec::new() }
+        if let State::GeneratingFromSeeds(run) = &self.state { run.signs_of_life() } else { Vec::new() }
     }
 
     /// How far an RSA generation has come at `now_ms`, on the clock of [`Attempt::handle`].
     #[doc(hidden)]
     #[must_use]
     pub fn rsa_progress(&self, now_ms: u64) -> Option<RsaProgress> {
-        let State::GeneratingRsa(run) = &self.state else { return None };
+        let State::GeneratingFromSeeds(run) = &self.state else { return None };
         Some(run.progress(now_ms.saturating_sub(self.started_ms?)))
     }
 
@@ -168,7 +170,7 @@ impl Attempt {
     pub fn progress(&self) -> Option<(Phase, BTreeSet<NodeId>)> {
         match &self.state {
             State::Generating(machine) => Some(machine.waiting_for()),
-            State::GeneratingRsa(run) => run.late_peers().map(|late| (Phase::Round2, late)),
+            State::GeneratingFromSeeds(run) => run.late_peers().map(|late| (Phase::Round2, late)),
             _ => None,
         }
     }
@@ -189,8 +191,8 @@ impl Attempt {
             return Ok(match body {
                 Body::Generate(message) => self.generate(generate::Input::Message { from, message }, host, now_ms, rng),
                 Body::Subshare(message) => self.reshare(redistribute::Input::Message { from, message }, host, rng),
-                Body::Rsa(message) => {
-                    if let State::GeneratingRsa(run) = &mut self.state {
+                Body::Round(message) => {
+                    if let State::GeneratingFromSeeds(run) = &mut self.state {
                         run.receive(from, message);
                         self.poll_ms = if run.can_advance() { now_ms } else { self.poll_ms };
                     }
@@ -209,14 +211,14 @@ impl Attempt {
         };
         Ok(match (input, &mut self.state) {
             (_, State::New) => self.start(record, host, rng)?,
-            (Input::Staged(share), State::GeneratingRsa(run)) => run.on_staged(&share, host, rng),
-            (Input::Tick, State::GeneratingRsa(run)) => {
+            (Input::Staged(share), State::GeneratingFromSeeds(run)) => run.on_staged(&share, host, rng),
+            (Input::Tick, State::GeneratingFromSeeds(run)) => {
                 self.started_ms.get_or_insert(now_ms);
                 let step = run.poll(&record, host, rng);
                 self.poll_ms = if run.can_advance() { now_ms } else { now_ms.saturating_add(POLL_MS) };
                 step
             }
-            (_, State::GeneratingRsa(_)) => Step::default(),
+            (_, State::GeneratingFromSeeds(_)) => Step::default(),
             (Input::Staged(share), State::Resharing(_)) => self.reshare(redistribute::Input::Staged(share), host, rng),
             (Input::Staged(share), _) => self.generate(generate::Input::Staged(share), host, now_ms, rng),
             (Input::Tick, _) if self.resend_ms < self.poll_ms => {
@@ -264,17 +266,20 @@ impl Attempt {
             };
             return Ok(step.effects(lost));
         }
-        if let Some(job) = rsa_jobs::job(&host.state(), &ceremony.operation)? {
+        let size = rsa_jobs::job(&host.state(), &ceremony.operation)?.map(|job| job.size);
+        if size.is_some() || ceremony.key.suite().is_ml_dsa() {
+            let task = seeded::task(&ceremony);
+            let protocol = if size.is_some() { "RSA key generation" } else { "ML-DSA key generation" };
             let started = match own.may_begin() {
-                Ok(()) => RsaRun::start(ceremony, job.size, me, rng)
-                    .map(|(run, step)| (run, step.effect(report(Event::Started("RSA key generation"))))),
-                Err(VoteRefused::Begun) => Some(RsaRun::resume(&record, host, rng)),
-                Err(refused) => return Ok(Step::default().effect(id.failed("generate an RSA key", refused))),
+                Ok(()) => SeededRun::start(ceremony, size, me, rng)
+                    .map(|(run, step)| (run, step.effect(report(Event::Started(protocol))))),
+                Err(VoteRefused::Begun) => Some(SeededRun::resume(&record, host, rng)),
+                Err(refused) => return Ok(Step::default().effect(id.failed(task, refused))),
             };
             let Some((run, step)) = started else {
-                return Ok(Step::default().effect(id.failed("generate an RSA key", generate::StartRefused::Ceremony)));
+                return Ok(Step::default().effect(id.failed(task, generate::StartRefused::Ceremony)));
             };
-            self.state = State::GeneratingRsa(Box::new(run));
+            self.state = State::GeneratingFromSeeds(Box::new(run));
             return Ok(step);
         }
         let prf_keys = post_quantum::prf_keys(&host.state(), &ceremony.key, ceremony.version)?;
@@ -329,7 +334,7 @@ impl Attempt {
                     }
                 }
             }
-            State::New | State::GeneratingRsa(_) | State::Idle | State::Over => Step::default(),
+            State::New | State::GeneratingFromSeeds(_) | State::Idle | State::Over => Step::default(),
         }
     }
 

@@ -5,7 +5,7 @@ use std::mem::discriminant;
 use zeroize::Zeroizing;
 
 use super::Effect;
-use super::rsa::RsaMessage;
+use super::seeded::RoundMessage;
 use crate::base::id::{Digest, NodeId};
 use crate::base::limits;
 use crate::base::wire::{FORMAT_VERSION, Wire, Writer};
@@ -18,10 +18,10 @@ use crate::sharing::rsa_generation;
 pub(super) const GENERATE_CALL: u8 = 7;
 /// Tag of [`crate::peer::WorkCall::Subshare`].
 pub(super) const SUBSHARE_CALL: u8 = 20;
-/// Tag of [`crate::peer::PeerCall::RsaGeneration`].
-pub(crate) const RSA_CALL: u8 = 58;
-/// The largest first message of an RSA generation: a one-time key, and the commitments of one party among seven.
-const FIRST_RSA_MESSAGE_BYTES: usize = 4 + 1_216 + 26 * 32;
+/// Tag of [`crate::peer::PeerCall::GenerationRound`].
+pub(crate) const ROUND_CALL: u8 = 58;
+/// The largest first message of a generation from seeds: a one-time key, and the commitments of one party among seven.
+const FIRST_ROUND_MESSAGE_BYTES: usize = 4 + 1_216 + 26 * 32;
 /// Early messages kept for each peer and protocol.
 pub(super) const EARLY_PER_PEER: usize = 64;
 
@@ -36,7 +36,7 @@ pub struct Message {
 pub(super) enum Body {
     Generate(SignedMessage),
     Subshare(SubshareMessage),
-    Rsa(RsaMessage),
+    Round(RoundMessage),
 }
 
 impl Message {
@@ -52,12 +52,12 @@ impl Message {
         (message.from == from).then_some(Self { from, body: Body::Subshare(message) })
     }
 
-    /// Wraps a message of an RSA generation that came over the channel of `from`; `None` if it is too large.
+    /// Wraps a message of a generation from seeds that came over the channel of `from`; `None` if it is too large.
     #[doc(hidden)]
     #[must_use]
-    pub fn rsa(from: NodeId, message: RsaMessage) -> Option<Self> {
+    pub fn round(from: NodeId, message: RoundMessage) -> Option<Self> {
         (message.payload.expose().len() <= rsa_generation::MESSAGE_BYTES)
-            .then_some(Self { from, body: Body::Rsa(message) })
+            .then_some(Self { from, body: Body::Round(message) })
     }
 
     /// The peer that sent the message.
@@ -72,7 +72,7 @@ impl Message {
         match &self.body {
             Body::Generate(message) => message.ceremony,
             Body::Subshare(message) => message.ceremony,
-            Body::Rsa(message) => message.attempt,
+            Body::Round(message) => message.attempt,
         }
     }
 }
@@ -93,9 +93,9 @@ pub struct EarlyMessages(Vec<(u64, Message)>);
 impl EarlyMessages {
     /// Keeps a message. A peer that exceeds its quota displaces only its own oldest message.
     pub fn push(&mut self, message: Message, now_ms: u64) {
-        // No peer gets beyond the first round of an RSA generation without this node, and later messages are large.
-        if let Body::Rsa(RsaMessage { round, payload, .. }) = &message.body
-            && (*round > 0 || payload.expose().len() > FIRST_RSA_MESSAGE_BYTES)
+        // No peer gets beyond the first round of a generation from seeds without this node, and later messages are large.
+        if let Body::Round(RoundMessage { round, payload, .. }) = &message.body
+            && (*round > 0 || payload.expose().len() > FIRST_ROUND_MESSAGE_BYTES)
         {
             return;
         }
@@ -105,7 +105,7 @@ impl EarlyMessages {
             self.0.remove(oldest);
         }
         let lifetime_ms = match message.body {
-            Body::Generate(_) | Body::Rsa(_) => limits::GENERATE_ATTEMPT_MS,
+            Body::Generate(_) | Body::Round(_) => limits::GENERATE_ATTEMPT_MS,
             Body::Subshare(_) => limits::REDISTRIBUTE_ATTEMPT_MS,
         };
         self.0.push((now_ms.saturating_add(lifetime_ms), message));

@@ -8,7 +8,7 @@ pub(crate) mod attempt;
 pub(crate) mod import;
 mod message;
 pub mod reconcile;
-pub(crate) mod rsa;
+pub(crate) mod seeded;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
@@ -17,7 +17,7 @@ crate::crypto::group::testing::for_each_group!(tests);
 mod tests;
 
 pub use self::attempt::{Attempt, Input};
-pub(crate) use self::message::RSA_CALL;
+pub(crate) use self::message::ROUND_CALL;
 pub use self::message::{EarlyMessages, Message};
 use crate::base::error::Refusal;
 use crate::base::id::{Epoch, KeyId, KeyVersion, NodeId};

@@ -5,6 +5,7 @@ mod ecdsa;
 mod ed25519;
 mod hybrid;
 pub mod migration;
+pub(crate) mod ml_dsa;
 pub mod quorum;
 pub(crate) mod rsa;
 pub(crate) mod spec;
@@ -19,6 +20,7 @@ use std::str::FromStr;
 use x509_cert::der::Any;
 use x509_cert::spki::{AlgorithmIdentifierOwned, ObjectIdentifier as Oid};
 
+pub use self::ml_dsa::MlDsaContext;
 pub use self::rsa::{RsaScheme, RsaSize};
 use self::spec::{Algorithm, SuiteSpec};
 pub use self::taproot::TaprootTweak;
@@ -42,6 +44,12 @@ pub enum KeySuite {
     Ed25519MlDsa65,
     /// RSA of 2048 to 4096 bits, with any [`RsaScheme`].
     Rsa,
+    /// ML-DSA-44 (FIPS 204).
+    MlDsa44,
+    /// ML-DSA-65.
+    MlDsa65,
+    /// ML-DSA-87.
+    MlDsa87,
 }
 
 /// Gives each suite its wire tag and its row. A variant that is missing here does not compile.
@@ -72,6 +80,9 @@ suites! {
     4 => Bip340: bip340::SPEC,
     5 => Ed25519MlDsa65: hybrid::SPEC,
     6 => Rsa: rsa::SPEC,
+    7 => MlDsa44: ml_dsa::LEVEL_44,
+    8 => MlDsa65: ml_dsa::LEVEL_65,
+    9 => MlDsa87: ml_dsa::LEVEL_87,
 }
 
 impl_fmt!(Display for KeySuite, |this| "{}", this.name());
@@ -103,7 +114,7 @@ pub(crate) use in_group;
 pub const NO_RSA: &str = "generating an RSA key takes a client of release 0.5.0 or later, and state version 5";
 
 impl KeySuite {
-    /// Every suite but RSA. [`KeySuite::KNOWN`] has all.
+    /// The suites of state version 2. [`KeySuite::KNOWN`] has all.
     pub const ALL: [Self; 5] =
         [Self::Ed25519, Self::EcdsaP256, Self::EcdsaSecp256k1, Self::Bip340, Self::Ed25519MlDsa65];
 
@@ -134,7 +145,7 @@ impl KeySuite {
         matches!(self.spec().algorithm, Algorithm::Ecdsa(_))
     }
 
-    /// The values that `alg` can have in a JSON web signature, the usual one first (RFC 7518, 8037, 8812 and 9864).
+    /// The values that `alg` can have in a JSON web signature, the usual one first (RFC 7518, 8037, 8812, 9864 and 9964).
     #[must_use]
     pub const fn jws_algorithms(self) -> &'static [&'static str] {
         self.spec().jws
@@ -149,7 +160,7 @@ impl KeySuite {
         }
     }
 
-    /// The suite's signature algorithm in X.509 (RFC 5758 and 8410); for RSA, that of the default scheme.
+    /// The suite's signature algorithm in X.509 (RFC 5758, 8410 and 9881); for RSA, that of the default scheme.
     #[must_use]
     pub const fn x509_algorithm(self) -> Option<Oid> {
         match self.spec().x509 {

@@ -1,6 +1,7 @@
 //! What differs between suites, as data. Code reads a [`SuiteSpec`], or matches on one of its enums without a wildcard,
 //! so a new suite does not compile until every such place handles it.
 
+use symbolon_mithril::Level;
 use x509_cert::spki::ObjectIdentifier as Oid;
 
 use super::VerifyingKey;
@@ -11,7 +12,7 @@ pub struct SuiteSpec {
     pub name: &'static str,
     /// The signature algorithm, as a verifier sees it.
     pub algorithm: Algorithm,
-    /// The group in which the suite's keys are shared.
+    /// The group in which the suite's keys are shared. For ML-DSA, that of the shares that accompany its pieces.
     pub group: GroupId,
     /// The protocol by which holders sign at the newest state version.
     pub protocol: Protocol,
@@ -50,6 +51,8 @@ pub enum Algorithm {
     Ed25519MlDsa65,
     /// RSA, with the [scheme](super::RsaScheme) that a request names.
     Rsa,
+    /// ML-DSA (FIPS 204).
+    MlDsa(Level),
 }
 
 /// A curve of ECDSA.
@@ -97,6 +100,8 @@ pub enum Multiparty {
     Cggmp24(EcdsaCurve),
     /// Threshold RSA: each signer answers with partial signatures, and the coordinator combines them.
     Rsa,
+    /// Mithril, for ML-DSA: attempts of three rounds, of which about half succeed.
+    Mithril(Level),
 }
 
 /// A suite's names in SSH.

@@ -13,6 +13,7 @@ use crate::base::wire::{Bytes, Reader, Wire, WireError, Writer};
 /// | `bip340` | an x coordinate, 32 bytes | 64 bytes |
 /// | `ed25519-mldsa65` | see [`quorum`](super::quorum) | see [`quorum`](super::quorum) |
 /// | `rsa` | the modulus, big-endian | as long as the modulus |
+/// | ML-DSA | 1,312, 1,952 or 2,592 bytes | 2,420, 3,309 or 4,627 bytes |
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct VerifyingKey {
     suite: KeySuite,
@@ -29,7 +30,7 @@ impl VerifyingKey {
         Ok(Self { suite, bytes })
     }
 
-    /// Assembles a public key from the shared point and, for a hybrid key, the list of holder keys.
+    /// Assembles a public key from the shared point and, for a hybrid or ML-DSA key, the words after the verifying shares.
     pub(crate) fn from_parts(suite: KeySuite, point: &[u8], holder_keys: &[[u8; 32]]) -> Option<Self> {
         let point = suite.spec().verifier.key_of_point(point)?;
         Self::from_bytes(suite, &[point, holder_keys.as_flattened()].concat()).ok()
@@ -66,14 +67,15 @@ impl VerifyingKey {
         (self.suite == KeySuite::Ed25519).then(|| PublicKey::from_bytes(&self.short()).ok())?
     }
 
-    /// Whether a signature of a message is valid. For RSA, any [scheme](super::RsaScheme) counts.
+    /// Whether a signature of a message is valid. For RSA, any [scheme](super::RsaScheme) counts. For ML-DSA, the
+    /// [context](super::MlDsaContext) is empty.
     #[must_use]
     pub fn verifies(&self, message: &[u8], signature: &[u8]) -> bool {
         self.suite.spec().verifier.verifies(self, message, signature)
     }
 
-    /// Whether an ECDSA or RSA signature of a digest is valid. In ECDSA the digest has 32 bytes, and s may be high or
-    /// low.
+    /// Whether an ECDSA, RSA or ML-DSA signature of a digest is valid. In ECDSA the digest has 32 bytes, and s may be
+    /// high or low. In ML-DSA it is [μ](super::MlDsaContext::digest).
     #[must_use]
     pub fn verifies_digest(&self, digest: &[u8], signature: &[u8]) -> bool {
         self.suite.spec().verifier.verifies_digest(self, digest, signature)

@@ -63,13 +63,24 @@ fn check(context: &Context<'_>, call: &Call) -> Result<(), Refusal> {
     let protocol = Multiparty::in_force(suite, &context.host.tables()).map_err(|fault| context.host.fail(&fault))?;
     let protocol = match (protocol, &call.task) {
         (Some(protocol), Task::Probe)
-        | (Some(protocol @ (Multiparty::FrostEd25519 | Multiparty::FrostBip340 | Multiparty::Rsa)), Task::Sign(..))
+        | (
+            Some(
+                protocol @ (Multiparty::FrostEd25519
+                | Multiparty::FrostBip340
+                | Multiparty::Rsa
+                | Multiparty::Mithril(_)),
+            ),
+            Task::Sign(..),
+        )
         | (Some(protocol @ Multiparty::Dkls23(_)), Task::SignPaired(..))
         | (Some(protocol @ Multiparty::Cggmp24(_)), Task::Sign(..) | Task::SetUp(_)) => protocol,
         (Some(Multiparty::Dkls23(_) | Multiparty::Cggmp24(_)), _) => {
             return Err(Refusal::new(ErrorCode::EpochChanged, "this node has applied another state version"));
         }
-        (None | Some(Multiparty::FrostEd25519 | Multiparty::FrostBip340 | Multiparty::Rsa), _) => {
+        (
+            None | Some(Multiparty::FrostEd25519 | Multiparty::FrostBip340 | Multiparty::Rsa | Multiparty::Mithril(_)),
+            _,
+        ) => {
             return Err(Refusal::new(ErrorCode::InvalidArgument, format!("suite {suite} has no such step")));
         }
     };

@@ -11,6 +11,7 @@ pub(crate) mod cggmp24;
 pub(crate) mod dkls23;
 pub(crate) mod frost;
 mod holder;
+pub(crate) mod mithril;
 pub(crate) mod rounds;
 pub(crate) mod rsa;
 pub(crate) mod selection;
@@ -19,6 +20,7 @@ mod signer;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 mod tests;
+pub(crate) mod verification;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,6 +39,7 @@ use crate::base::table::{StoreFault, Tables};
 use crate::base::wire::{Bytes, Wire as _, joined};
 use crate::command::request::{RequestBody, SignedRequest};
 use crate::model::payload;
+use crate::model::suite::ml_dsa::MU_BYTES;
 use crate::model::suite::spec::{Multiparty, Protocol};
 use crate::model::suite::{KeySuite, RsaScheme, VerifyingKey};
 use crate::state::rules::Rules;
@@ -115,7 +118,17 @@ impl Multiparty {
         match self {
             Self::FrostEd25519 | Self::FrostBip340 | Self::Dkls23(_) => Duration::from_secs(4),
             Self::Rsa => Duration::from_secs(6),
+            Self::Mithril(_) => Duration::from_secs(8),
             Self::Cggmp24(_) => Duration::from_secs(20) * u32::try_from(signers).unwrap_or(u32::MAX),
+        }
+    }
+
+    /// How many round trips a signing session is given beyond its timeout.
+    #[must_use]
+    pub const fn round_trips(self) -> u32 {
+        match self {
+            Self::FrostEd25519 | Self::FrostBip340 | Self::Dkls23(_) | Self::Rsa | Self::Cggmp24(_) => 4,
+            Self::Mithril(_) => 64,
         }
     }
 
@@ -126,7 +139,9 @@ impl Multiparty {
     pub fn check_messages(self, suite: KeySuite, body: &RequestBody, messages: &[Bytes]) -> Result<(), Refusal> {
         let most = match self {
             Self::Dkls23(_) => dkls23::MESSAGES_PER_REQUEST,
-            Self::FrostEd25519 | Self::FrostBip340 | Self::Cggmp24(_) | Self::Rsa => messages_per_request(suite),
+            Self::FrostEd25519 | Self::FrostBip340 | Self::Cggmp24(_) | Self::Rsa | Self::Mithril(_) => {
+                messages_per_request(suite)
+            }
         };
         check_at_most(most, suite, body, messages)
     }
@@ -230,9 +245,14 @@ fn check_at_most(most: usize, suite: KeySuite, body: &RequestBody, messages: &[B
             format!("suite {suite} signs at most {most} messages in a request"),
         ));
     }
-    let length = if suite == KeySuite::Rsa { RsaScheme::of_request(&body.context)?.digest_bytes() } else { 32 };
+    let length = match suite {
+        KeySuite::Rsa => RsaScheme::of_request(&body.context)?.digest_bytes(),
+        _ if suite.is_ml_dsa() => MU_BYTES,
+        _ => 32,
+    };
     if body.payload_type == payload::DIGEST && messages.iter().any(|digest| digest.0.len() != length) {
-        return Err(Refusal::new(ErrorCode::InvalidArgument, format!("a digest has {length} bytes")));
+        let what = if suite.is_ml_dsa() { "the digest of ML-DSA is μ, and not SHA-2: it" } else { "a digest" };
+        return Err(Refusal::new(ErrorCode::InvalidArgument, format!("{what} has {length} bytes")));
     }
     Ok(())
 }

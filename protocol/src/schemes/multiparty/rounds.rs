@@ -105,8 +105,17 @@ impl Seat {
 
     /// Addresses one message to every other party.
     pub(super) fn to_all(&self, message: &impl Wire) -> Messages {
-        let message = Bytes(encode(message));
+        self.to_each(&Bytes(encode(message)))
+    }
+
+    /// Addresses the same bytes to every other party.
+    pub(super) fn to_each(&self, message: &Bytes) -> Messages {
         self.others().map(|node| (node, message.clone())).collect_map()
+    }
+
+    /// The bytes from each other party, in their order.
+    pub(super) fn in_order<'a>(&self, received: &'a Messages) -> Result<Vec<&'a [u8]>, Refusal> {
+        self.others().map(|from| Ok(received.get(&from).ok_or_else(|| malformed(from))?.0.as_slice())).collect()
     }
 
     /// Every party's value of a round, including this one's.

@@ -102,7 +102,9 @@ impl Selection {
     #[must_use]
     pub fn using(self, protocol: Multiparty, preference: Vec<NodeId>) -> Self {
         let preparation = match protocol {
-            Multiparty::FrostEd25519 | Multiparty::FrostBip340 | Multiparty::Rsa => Preparation::None,
+            Multiparty::FrostEd25519 | Multiparty::FrostBip340 | Multiparty::Rsa | Multiparty::Mithril(_) => {
+                Preparation::None
+            }
             Multiparty::Cggmp24(_) => Preparation::Paillier,
             Multiparty::Dkls23(_) => Preparation::Pairwise,
         };

@@ -12,6 +12,7 @@ use rand_core::CryptoRngCore;
 use super::cggmp24::paillier::Setup;
 use super::dkls23::{self, PairSetup};
 use super::frost::{self, Packages};
+use super::mithril::{self, Moment};
 use super::rounds::{Seat, Step};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::NodeId;
@@ -20,7 +21,7 @@ use crate::base::wire::Bytes;
 use crate::crypto::group::{Ed25519, Secp256k1};
 use crate::format::v1::certificate::CertificateCore;
 use crate::model::suite::spec::{Multiparty, Protocol};
-use crate::model::suite::{TaprootTweak, VerifyingKey, quorum};
+use crate::model::suite::{MlDsaContext, TaprootTweak, VerifyingKey, quorum};
 use crate::sharing::generate::ShareSecret;
 
 /// A signer's secrets and set-ups for one session.
@@ -31,6 +32,8 @@ pub struct Signer {
     pub(super) setup: Option<Arc<Setup>>,
     pub(super) pairs: BTreeMap<NodeId, Arc<PairSetup>>,
     tweak: Option<TaprootTweak>,
+    pub(super) context: MlDsaContext,
+    pub(super) moment: Moment,
 }
 
 // Part of the released API. A set-up hides its curve behind `dyn Any`, but that part never changes.
@@ -43,7 +46,16 @@ impl Signer {
     pub fn new(core: Arc<CertificateCore>, share: ShareSecret, identity: &Identity, setup: Option<Arc<Setup>>) -> Self {
         let holder_key = || Arc::new(quorum::HolderKey::of(identity, &core.key, core.version));
         let ml_dsa = core.key.suite().spec().has_holder_keys.then(holder_key);
-        Self { core, share, ml_dsa, setup, pairs: BTreeMap::new(), tweak: None }
+        Self {
+            core,
+            share,
+            ml_dsa,
+            setup,
+            pairs: BTreeMap::new(),
+            tweak: None,
+            context: MlDsaContext::default(),
+            moment: Moment::default(),
+        }
     }
 
     /// Adds the set-ups with the other signers, for DKLs23. Not part of the public API.
@@ -57,6 +69,13 @@ impl Signer {
     #[must_use]
     pub fn tweaked(self, tweak: Option<TaprootTweak>) -> Self {
         Self { tweak, ..self }
+    }
+
+    /// Adds what an ML-DSA key needs. Not part of the public API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_ml_dsa(self, context: MlDsaContext, moment: Moment) -> Self {
+        Self { context, moment, ..self }
     }
 
     /// Begins to sign the messages of an [authorised](super::authorise) call. The signatures are verified. Not part of
@@ -87,6 +106,9 @@ impl Signer {
             }
             Protocol::Multiparty(Multiparty::Dkls23(curve)) => {
                 dkls23::start(&seat, self, curve, &key, payload_type, messages)
+            }
+            Protocol::Multiparty(Multiparty::Mithril(level)) => {
+                mithril::start(seat, self, level, &key, payload_type, messages, rng)
             }
             Protocol::Multiparty(Multiparty::Cggmp24(_) | Multiparty::Rsa) | Protocol::CoordinatedFrost => {
                 let message = format!("suite {} does not sign in a multiparty session", key.suite());

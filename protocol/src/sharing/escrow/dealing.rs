@@ -361,5 +361,6 @@ fn candidates(subshares: &Subshares) -> impl Iterator<Item = PrfKey> {
 #[doc(hidden)]
 #[must_use]
 pub fn dealers_needed(core: &CertificateCore) -> usize {
-    core.holders_needed().to_write.min(core.holders.len()).max(core.threshold.get())
+    let dealers = core.pieces().seats().map_or(0, |seats| seats.writers(core.threshold));
+    dealers.min(core.holders.len()).max(core.threshold.get())
 }

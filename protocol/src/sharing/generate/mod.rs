@@ -157,7 +157,7 @@ impl Ceremony {
     ) -> CertificateCore {
         let shares: Vec<G::Encoding> = public.shares.iter().map(|(_, share)| *share).collect();
         let transcript = tagged_hash(tag, &joined!(self.digest(), inputs, shares, public.public_key));
-        let (public_key, verifying_shares) = public.to_words();
+        let (public_key, verifying_shares) = public.to_core_words(self.key.suite());
         self.core(public_key, verifying_shares, transcript)
     }
 

@@ -5,7 +5,6 @@
 
 use crypto_bigint::BoxedUint;
 use rand_core::CryptoRngCore;
-use zeroize::Zeroizing;
 
 use super::biprimality::{self, TRIALS, TRIALS_PER_ROUND, Tested};
 use super::candidates::{Candidates, Survivor};
@@ -13,7 +12,7 @@ use super::exponent::{self, Exponent};
 use super::{BATCH, Fault, Generated, Terms};
 use crate::base::id::Digest;
 use crate::crypto::hash::hash32;
-use crate::sharing::replicated::{Commitments, Contributions, split};
+use crate::sharing::replicated::{Commitments, Contributions, Outgoing, split};
 
 /// What the messages of a round are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,25 +50,6 @@ impl Round {
             Self::Commit | Self::Product | Self::Check | Self::Filter => true,
             Self::Coin | Self::Sigma | Self::Tau | Self::Trial | Self::Residues | Self::Exponent => false,
             Self::Reveal | Self::Echo => false,
-        }
-    }
-}
-
-/// What a party sends in a round.
-pub enum Outgoing {
-    /// The same public message to everybody.
-    Broadcast(Vec<u8>),
-    /// A secret message for each party.
-    Private(Vec<Zeroizing<Vec<u8>>>),
-}
-
-impl Outgoing {
-    /// The message for a party, which may be the sender itself.
-    #[must_use]
-    pub fn to(&self, party: usize) -> &[u8] {
-        match self {
-            Self::Broadcast(message) => message,
-            Self::Private(messages) => messages.get(party).map(|message| message.as_slice()).unwrap_or_default(),
         }
     }
 }

@@ -3,10 +3,11 @@
 use rand_chacha::ChaCha20Rng;
 use rand_core::SeedableRng as _;
 
-use super::party::{Next, Outgoing, Party, Round};
+use super::party::{Next, Party, Round};
 use super::*;
 use crate::crypto::rsa::{DELTA, EXPONENT, Integer, Modulus, weight};
 use crate::crypto::secrecy::testing::{secret_rng, sent, without_leaks};
+use crate::sharing::replicated::Outgoing;
 
 /// Runs all parties to the end.
 pub(crate) fn generate(bits: u32, t: usize, seed: u64) -> Vec<Generated> {

@@ -23,7 +23,7 @@ use crate::format::v1::key::Purpose;
 use crate::format::v1::payload::ContentRule;
 use crate::model::lifecycle::{Event, Verdict, decide};
 use crate::model::payload;
-use crate::model::suite::{KeySuite, RsaScheme, TaprootTweak, migration};
+use crate::model::suite::{KeySuite, MlDsaContext, RsaScheme, TaprootTweak, migration};
 use crate::state::audit::log_key::check_member;
 use crate::state::keys::earlier::EarlierTerms;
 use crate::state::keys::{import, staging};
@@ -232,6 +232,7 @@ impl Standing {
         if let Some(refusal) = TaprootTweak::of_request(&body.context)?.and(self.no_tweaks.as_ref()) {
             return Err(refusal.clone());
         }
+        MlDsaContext::of_request(&body.context)?.check_for(self.core.key.suite(), &body.payload_type)?;
         let needed = self.approvals(clocks.state_ms, request)?;
         if !needed.is_empty() {
             self.consents.check(latest_ms, body, &needed)?;

@@ -186,7 +186,8 @@ fn includes_later_key(tables: &impl Tables) -> Result<bool, StoreFault> {
         version.state != KeyState::Destroyed && version.core().is_some_and(CertificateCore::needs_third_format)
     };
     for (id, inclusion) in by_key::<Inclusion>(tables, schema::INCLUSIONS)? {
-        if inclusion.from_ms.is_none() || !(id.suite() == KeySuite::Rsa || post_quantum::is_required(tables, &id)?) {
+        let is_later_suite = id.suite() == KeySuite::Rsa || id.suite().is_ml_dsa();
+        if inclusion.from_ms.is_none() || !(is_later_suite || post_quantum::is_required(tables, &id)?) {
             continue;
         }
         let key: Option<KeyRecord> = read(tables, &schema::key_record(&id))?;

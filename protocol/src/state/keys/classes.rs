@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::degraded::Placement;
+use crate::base::id::KeyId;
 use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::command::request::{ClassRules, KeyPolicy};
 use crate::format::schema::replicated as schema;
@@ -36,13 +37,15 @@ pub(crate) fn set(tables: &mut Transaction<'_>, class: KeyClass, rules: Option<&
     Ok(Change::Class(class))
 }
 
-fn rules_of(tables: &impl Tables, policy: &KeyPolicy) -> Result<Option<ClassRules>, StoreFault> {
-    policy.class.map_or(Ok(None), |class| read(tables, &schema::class(class)))
+/// The class rules that bind a key.
+fn rules_of(tables: &impl Tables, key: &KeyId, policy: &KeyPolicy) -> Result<Option<ClassRules>, StoreFault> {
+    let rules: Option<ClassRules> = policy.class.map_or(Ok(None), |class| read(tables, &schema::class(class)))?;
+    Ok(rules.map(|rules| rules.for_suite(key.suite())))
 }
 
 /// Checks the policy and roster of a new key against its class rules.
-pub(crate) fn check_new(tables: &impl Tables, policy: &KeyPolicy, plan: &RosterPlan) -> Result<(), Stop> {
-    let Some(rules) = rules_of(tables, policy)? else { return Ok(()) };
+pub(crate) fn check_new(tables: &impl Tables, key: &KeyId, policy: &KeyPolicy, plan: &RosterPlan) -> Result<(), Stop> {
+    let Some(rules) = rules_of(tables, key, policy)? else { return Ok(()) };
     rules.admit(policy)?;
     Ok(rules.admit_threshold(plan.threshold, plan.roster.len())?)
 }
@@ -50,7 +53,7 @@ pub(crate) fn check_new(tables: &impl Tables, policy: &KeyPolicy, plan: &RosterP
 /// Checks a key with a changed policy against its class rules. This includes the thresholds of its versions in use and
 /// of their running operations.
 pub(crate) fn check_key(tables: &impl Tables, key: &KeyRecord) -> Result<(), Stop> {
-    let Some(rules) = rules_of(tables, &key.policy)? else { return Ok(()) };
+    let Some(rules) = rules_of(tables, &key.id, &key.policy)? else { return Ok(()) };
     rules.admit(&key.policy)?;
     let mut numbers = Vec::from_iter(key.current.into_iter().chain([key.latest]));
     if key.id.purpose().protects_data() {
@@ -85,7 +88,7 @@ pub(crate) fn check_plan(
     if threshold >= before.threshold && holders <= before.intended_holders() {
         return Ok(());
     }
-    match rules_of(tables, &key.policy)? {
+    match rules_of(tables, &key.id, &key.policy)? {
         Some(rules) => Ok(rules.admit_threshold(threshold, holders)?),
         None => Ok(()),
     }

@@ -6,7 +6,7 @@ use super::controls::Controls;
 use super::degraded::{self, Placement};
 use super::deletion::{self, DeletionStatus};
 use super::rsa_jobs::{self, Account, Job};
-use super::{ceremonies, check_members, classes, current, import, parents, post_quantum, staging};
+use super::{ceremonies, check_members, classes, current, import, ml_dsa, parents, post_quantum, staging};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{KeyId, KeyVersion, Name, NodeId};
 use crate::base::required_version::RequiredVersion;
@@ -76,7 +76,7 @@ pub(crate) fn create(tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result
     let parent = parent.map(|parent| parents::for_child(tables, name, &key_of(tables, Some(parent))?)).transpose()?;
     check_expiry(cluster, expires_ms)?;
     check_members(tables, plan)?;
-    classes::check_new(tables, policy, plan)?;
+    classes::check_new(tables, &id, policy, plan)?;
     let source = match asked.rsa_size {
         Some(size) => Source::Rsa(Some(size), Account::of(tables, cx.client)?),
         None => Source::Direct(body.action.quantum_threshold()),
@@ -333,6 +333,7 @@ fn begin(
     expires_ms: Option<u64>,
 ) -> Result<Change, Stop> {
     match source {
+        Source::Direct(_) if key.id.suite().is_ml_dsa() => ml_dsa::plan_seats(tables, key, &placement)?,
         Source::Direct(quantum_threshold) => post_quantum::plan_seats(tables, key, &placement, quantum_threshold)?,
         Source::Rsa(size, account) => {
             placement = rsa_jobs::choose_generators(placement)?;

@@ -8,6 +8,7 @@ pub mod deletion;
 pub(crate) mod earlier;
 pub(crate) mod generation;
 pub(crate) mod import;
+pub(crate) mod ml_dsa;
 pub(crate) mod parents;
 pub(crate) mod post_quantum;
 pub(crate) mod rotations;

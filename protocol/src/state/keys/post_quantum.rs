@@ -12,7 +12,7 @@ use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::CertificateCore;
 use crate::model::pieces::Pieces;
 use crate::model::roster::RosterPlan;
-use crate::model::seats::{QuantumThreshold, Seats, needs_whole_roster};
+use crate::model::seats::{QuantumThreshold, Seats};
 use crate::model::settings::Setting;
 use crate::sharing::generate::PrfKeys;
 use crate::state::cluster::{settings, strict};
@@ -114,14 +114,17 @@ impl Succession<'_> {
 pub fn gives_seats(tables: &impl Tables, body: &RequestBody<Command>, plan: &RosterPlan) -> Result<bool, StoreFault> {
     let record = |id: Option<KeyId>| id.map_or(Ok(None), |id| read::<KeyRecord>(tables, &schema::key_record(&id)));
     let key = record(body.key)?;
-    let (purpose, parent) = match (body.action.creates_key(), &key) {
-        (Some(new), _) => (new.kind.purpose(), record(new.parent)?.map(|named| named.parent.unwrap_or(named.id))),
-        (None, Some(key)) => (key.id.purpose(), key.parent),
+    let (kind, parent) = match (body.action.creates_key(), &key) {
+        (Some(new), _) => (new.kind, record(new.parent)?.map(|named| named.parent.unwrap_or(named.id))),
+        (None, Some(key)) => (key.id.kind(), key.parent),
         (None, None) => return Ok(false),
     };
+    if !kind.purpose().can_be_post_quantum() {
+        return Ok(kind.suite().is_ml_dsa());
+    }
     let succession = Succession { key: key.as_ref(), parent, asked: body.action.quantum_threshold() };
     let wanted = succession.wanted(tables, plan.threshold, plan.roster.len())?;
-    Ok(purpose.can_be_post_quantum() && wanted.resolve(plan.threshold, plan.roster.len()).is_ok_and(|count| count > 1))
+    Ok(wanted.resolve(plan.threshold, plan.roster.len()).is_ok_and(|count| count > 1))
 }
 
 /// The seats of a version that is yet to be generated.
@@ -150,13 +153,8 @@ impl SeatPlan {
         let wanted = succession.wanted(tables, threshold, nodes)?;
         let of_key = |refusal: Refusal| Refusal::new(refusal.code, format!("key `{}`: {}", key.name, refusal.message));
         let seats = Seats::new(nodes, wanted.resolve(threshold, nodes).map_err(of_key)? - 1);
-        if seats.is_some() && !placement.awaited.is_empty() {
-            let members = records::members(tables)?;
-            let absent =
-                Vec::from_iter(placement.awaited.iter().map(|node| seats::name_of(&members, *node))).join(", ");
-            let message =
-                format!("a version of key `{}` with seats needs its whole roster, and lacks {absent}", key.name);
-            return Err(needs_whole_roster(Refusal::new(ErrorCode::RosterUnreachable, message)).into());
+        if seats.is_some() {
+            seats::check_whole_roster(tables, key, &placement.awaited)?;
         }
         Ok(Self { seats, chosen: succession.chosen(tables)? })
     }
@@ -186,8 +184,14 @@ pub(super) fn plan_seats(
 /// [`StoreFault`] when the tables cannot be read.
 pub fn can_keep_seats(tables: &impl Tables, key: &KeyRecord, current: &VersionRecord) -> Result<bool, StoreFault> {
     let plan = RosterPlan { roster: current.roster.clone(), spares: Vec::new(), threshold: current.threshold };
-    match SeatPlan::new(tables, key, &Placement { plan, awaited: current.awaited().collect() }, None) {
-        Ok(SeatPlan { seats: None, .. }) => Ok(true),
+    let placement = Placement { plan, awaited: current.awaited().collect() };
+    let seats = if key.id.suite().is_ml_dsa() {
+        super::ml_dsa::seats_for(tables, key, &placement).map(Some)
+    } else {
+        SeatPlan::new(tables, key, &placement, None).map(|plan| plan.seats)
+    };
+    match seats {
+        Ok(None) => Ok(true),
         // The seat of a node that has left stays empty until a resharing.
         Ok(_) => records::members(tables).map(|members| current.roster.iter().all(|node| members.contains_key(node))),
         Err(Stop::Refused(_)) => Ok(false),
@@ -232,7 +236,7 @@ pub(crate) fn note_erasure(
     version: &VersionRecord,
     node: NodeId,
 ) -> Result<(), StoreFault> {
-    if let Some(core) = version.core().filter(|core| core.is_post_quantum() && !core.holders.contains(&node))
+    if let Some(core) = version.core().filter(|core| core.has_prf_keys() && !core.holders.contains(&node))
         && Rules::in_force(tables)?.tracks_prf_holders
     {
         let mut former = former_holders(tables, core)?;
@@ -250,7 +254,7 @@ pub(crate) fn note_erasure(
 /// # Errors
 /// [`StoreFault`] when the tables cannot be read.
 pub fn exposed_to(tables: &impl Tables, version: &VersionRecord) -> Result<Option<BTreeSet<NodeId>>, StoreFault> {
-    let Some(core) = version.core().filter(|core| core.is_post_quantum()) else { return Ok(None) };
+    let Some(core) = version.core().filter(|core| core.has_prf_keys()) else { return Ok(None) };
     if let Some(history) = SeatHistory::of(tables, version)? {
         return Ok((history.margin() == 0).then_some(history.lost));
     }

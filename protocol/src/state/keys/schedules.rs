@@ -118,6 +118,9 @@ pub(crate) fn schedule(
     if matches!(planned, Planned::Rotate) {
         keys::generation::check_can_rotate_later(tables, &key)?;
     }
+    if matches!(planned, Planned::Refresh) {
+        keys::ml_dsa::check_can_refresh(&key)?;
+    }
     if matches!(planned, Planned::Suspend) && key.id.purpose().protects_data() {
         controls::check_whole(&key, body.version)?;
     }

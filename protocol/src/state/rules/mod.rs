@@ -142,6 +142,8 @@ pub(crate) struct Rules {
     pub(crate) generates_rsa: bool,
     /// Whether a version can have seats.
     pub(crate) has_seats: bool,
+    /// Whether there are ML-DSA keys, and requests with a context for them.
+    pub(crate) has_ml_dsa: bool,
     /// Whether a proposal to sign a migration statement also waits for the approvals of a rotation.
     pub(crate) approves_migrations: bool,
 }
@@ -190,11 +192,12 @@ const _: () = {
     assert!(NEWEST.version == STATE_VERSION);
 };
 
-/// Whether a release whose newest state version is `version` can decode a request.
+/// Whether a release whose newest state version is `version` can decode a request, and accepts its attributes' lengths.
 #[must_use]
 pub fn is_known_at(version: u32, request: &SignedRequest) -> bool {
-    Rules::of(version.min(STATE_VERSION))
-        .is_ok_and(|rules| rules.decode::<RequestBody<Command>>(&request.body.0).is_ok())
+    let Ok(rules) = Rules::of(version.min(STATE_VERSION)) else { return false };
+    let Ok(body) = rules.decode::<RequestBody<Command>>(&request.body.0) else { return false };
+    rules.has_ml_dsa || body.context.values().all(|value| value.len() <= limits::TAG_BYTES)
 }
 
 /// Whether a release whose newest state version is `version` knows the extensions of a certificate core.

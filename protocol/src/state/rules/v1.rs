@@ -65,6 +65,7 @@ pub(super) const RULES: Rules = Rules {
     has_strictness: false,
     generates_rsa: false,
     has_seats: false,
+    has_ml_dsa: false,
     approves_migrations: false,
 };
 

@@ -62,6 +62,7 @@ pub(crate) fn begin_requested(
         .map_err(|_| Refusal::new(ErrorCode::InvalidArgument, format!("name one version of key `{}`", key.name)))?;
     let target = match &body.action {
         Command::Action(Action::RefreshKey { absent }) => {
+            keys::ml_dsa::check_can_refresh(&key)?;
             RedistributionPlan::refresh(Trigger::Refresh, &version, absent)
         }
         Command::Action(Action::ReshareKey { plan, absent }) => {
@@ -225,7 +226,8 @@ fn withholding(cluster: &ClusterRecord, version: &VersionRecord) -> Vec<NodeId> 
 
 /// The minimum number of new holders: threshold + 1, so that one share can be lost, and with seats enough to write. A
 /// smaller roster is needed whole.
-pub(crate) fn min_holders(base: &CertificateCore, roster: usize, threshold: Threshold) -> usize {
+#[must_use]
+pub fn min_holders(base: &CertificateCore, roster: usize, threshold: Threshold) -> usize {
     let writers = base.pieces().seats().map_or(0, |seats| seats.writers(base.threshold));
     roster.min(writers.max(threshold.get() + 1))
 }

@@ -5,16 +5,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::share_records::leaked_holders;
-use crate::base::error::ErrorCode;
+use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Epoch, KeyId, KeyVersion, NodeId};
 use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::CertificateCore;
 use crate::format::v1::genesis::Member;
 use crate::model::pieces::{Pieces, Placement};
-use crate::model::seats::{Occupants, Seats, Unseated};
+use crate::model::seats::{Occupants, Seats, Unseated, needs_whole_roster};
 use crate::sharing::generate::Ceremony;
-use crate::state::records::{self, VersionRecord};
+use crate::state::records::{self, KeyRecord, VersionRecord};
 use crate::state::{Stop, refuse};
 
 /// The seats of a version that this cluster has generated or reshared.
@@ -38,6 +38,21 @@ impl SeatRecord {
 /// Records that a pending version is to be generated with these seats.
 pub(crate) fn reserve(tables: &mut Transaction<'_>, key: &KeyId, version: KeyVersion, seats: Seats) {
     tables.put(schema::seats(key, version), &SeatRecord::new(seats));
+}
+
+/// Refuses to generate a version with seats while nodes of its roster are awaited.
+pub(crate) fn check_whole_roster(
+    tables: &impl Tables,
+    key: &KeyRecord,
+    awaited: &BTreeSet<NodeId>,
+) -> Result<(), Stop> {
+    if awaited.is_empty() {
+        return Ok(());
+    }
+    let members = records::members(tables)?;
+    let absent = Vec::from_iter(awaited.iter().map(|node| name_of(&members, *node))).join(", ");
+    let message = format!("a version of key `{}` with seats needs its whole roster, and lacks {absent}", key.name);
+    Err(needs_whole_roster(Refusal::new(ErrorCode::RosterUnreachable, message)).into())
 }
 
 /// The seats that a key generation is to produce.
@@ -85,10 +100,11 @@ impl Assignment {
     ) -> Result<Option<Self>, Stop> {
         let Some(SeatRecord { seats, mut history, mut unerased }) = record(tables, base)? else { return Ok(None) };
         let name = &base.name;
+        let then = if base.key.purpose().protects_data() { " and move the data to it" } else { "" };
         let refusal = |what: String, remedy: &str| {
             let message = format!(
                 "version {} of key `{name}` has seats, {what}: {remedy}, or make a version of another shape with \
-                 `symbolon key rotate {name} --roster NAMES` and move the data to it",
+                 `symbolon key rotate {name} --roster NAMES`{then}",
                 base.version
             );
             refuse(ErrorCode::InvalidArgument, message)
@@ -125,7 +141,7 @@ impl Assignment {
     }
 }
 
-pub(crate) fn name_of(members: &BTreeMap<NodeId, Member>, node: NodeId) -> String {
+fn name_of(members: &BTreeMap<NodeId, Member>, node: NodeId) -> String {
     members.get(&node).map_or_else(|| format!("node {node}"), |member| member.name.to_string())
 }
 

@@ -7,13 +7,35 @@ use symbolon_protocol::id::{Digest, NodeId};
 use symbolon_protocol::identity::tagged_hash;
 use symbolon_protocol::multiparty::{Message, Task};
 use symbolon_protocol::peer::PeerCall;
-use symbolon_protocol::request::SignedRequest;
+use symbolon_protocol::request::{RequestBody, SignedRequest};
+use symbolon_protocol::wire::decode;
 
 use crate::invariants::{NONCE_ONCE, Violation, safety, usage_first};
 use crate::level_b::store::SimStore;
 
-/// The round after the opening commits to nonces, and later ones depend on the share.
-const NONCE_ROUND: usize = 1;
+/// What a message of a session is.
+#[derive(PartialEq, Eq)]
+enum Part {
+    /// An opening, or the hash of a commitment.
+    Preliminary,
+    Commitment,
+    /// It depends on the share.
+    Contribution,
+}
+
+impl Part {
+    /// The opening is round 0. ML-DSA then repeats three rounds.
+    fn of(round: usize, request: &SignedRequest) -> Self {
+        let key = decode::<RequestBody>(&request.body.0).ok().and_then(|body| body.key);
+        match (key.is_some_and(|key| key.suite().is_ml_dsa()), round) {
+            (_, 0) => Self::Preliminary,
+            (false, 1) => Self::Commitment,
+            (true, _) if round % 3 == 1 => Self::Preliminary,
+            (true, _) if round % 3 == 2 => Self::Commitment,
+            _ => Self::Contribution,
+        }
+    }
+}
 
 #[derive(Default)]
 pub(crate) struct Sessions {
@@ -62,10 +84,11 @@ impl Sessions {
             sent.push(digest);
         }
         let (round, Some(request)) = (sent.len() - 1, self.requests.get(session)) else { return Ok(None) };
-        if round == NONCE_ROUND && self.commitments.entry(digest).or_insert(*session) != session {
+        let part = Part::of(round, request);
+        if part == Part::Commitment && self.commitments.entry(digest).or_insert(*session) != session {
             return Err(safety(NONCE_ONCE, format!("node {from} committed to the same nonces in two sessions")));
         }
-        if round <= NONCE_ROUND {
+        if part != Part::Contribution {
             return Ok(None);
         }
         *self.contributions.entry((from, to)).or_default() += 1;

@@ -41,7 +41,7 @@ struct Observer(NodeId, Arc<Mutex<Vec<Observed>>>);
 
 impl Deceit for Observer {
     fn calls(&self, to: NodeId, _: Lane, call: Vec<u8>) -> Option<Vec<u8>> {
-        let Ok(PeerCall::RsaGeneration(message)) = decode(&call) else { return Some(call) };
+        let Ok(PeerCall::GenerationRound(message)) = decode(&call) else { return Some(call) };
         let mut attempts = lock(&self.1);
         if attempts.iter().all(|known| known.attempt != message.attempt) {
             attempts.push(Observed { attempt: message.attempt, round: 0, reveals: BTreeMap::new() });

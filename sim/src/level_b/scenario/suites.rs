@@ -11,13 +11,14 @@ use symbolon_node::store::{Batch, Column, Store as _};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::id::SigningSession;
+use symbolon_protocol::internal::ml_dsa::{ATTEMPTS_PER_SIGNATURE, ATTEMPTS_PER_VERSION};
 use symbolon_protocol::internal::session::P256_SIGNATURES_PER_VERSION;
 use symbolon_protocol::limits::SESSIONS_PER_REQUEST;
 use symbolon_protocol::multiparty::Answer;
 use symbolon_protocol::multiparty::Call;
 use symbolon_protocol::peer::PeerCall;
 use symbolon_protocol::request::{
-    Action, KeyCommand, KeyPolicy, SignedRequest, SigningCommand, Suite, VersionSelector,
+    Action, KeyCommand, KeyPolicy, Setting, SettingsCommand, SignedRequest, SigningCommand, Suite, VersionSelector,
 };
 use symbolon_protocol::schema::private;
 use symbolon_protocol::suite::KeySuite;
@@ -66,6 +67,7 @@ enum Step {
     Heal,
     Reshare,
     Limit,
+    Cap,
 }
 
 const STEPS: &[Step] = &[Step::Crash, Step::Standstill, Step::Refresh, Step::Cheat, Step::Replay];
@@ -86,6 +88,13 @@ pub(super) async fn play_rsa(seed: u64, bug: Option<Bug>) -> Result<String, Stri
     play_with(world.with_key(key), bug).await
 }
 
+pub(super) async fn play_ml_dsa(seed: u64, bug: Option<Bug>) -> Result<String, String> {
+    let world = World::found(seed, Shape::of(3))?.start().await?;
+    let allow = SettingsCommand::Change { enable: [Setting::MlDsa].into(), disable: [].into() };
+    world.client.change_by(world.any_member()?, "allow ML-DSA", || world.client.command(allow.clone().into())).await?;
+    play_with(create(world, KeySuite::MlDsa44).await?, bug).await
+}
+
 async fn play_with(world: Keyed, bug: Option<Bug>) -> Result<String, String> {
     let suite = world.key.core.key.suite();
     // A lost message fails a session, and the steps below count sessions that fail.
@@ -103,6 +112,9 @@ async fn play_with(world: Keyed, bug: Option<Bug>) -> Result<String, String> {
         None if suite == KeySuite::Rsa => {
             world.chance.shuffled(&[STEPS, &[Step::Heal, Step::Reshare, Step::Limit]].concat())
         }
+        None if suite.is_ml_dsa() => {
+            world.chance.shuffled(&[Step::Crash, Step::Standstill, Step::Cheat, Step::Replay, Step::Heal, Step::Cap])
+        }
         None => world.chance.shuffled(STEPS),
         Some(Bug::ForgetsBans) => vec![Step::Cheat],
         Some(Bug::EarlySync | Bug::StuckEntropy) => vec![Step::Replay],
@@ -115,6 +127,7 @@ async fn play_with(world: Keyed, bug: Option<Bug>) -> Result<String, String> {
             Step::Cheat => world.cheat(bug).await,
             Step::Replay => world.replay().await,
             Step::Limit => world.count_uses().await,
+            Step::Cap => world.reach_the_cap().await,
             Step::Heal => world.heal().await,
             Step::Reshare => world.reshare_through_a_crash().await,
         };
@@ -432,6 +445,30 @@ impl Keyed {
             }
         }
         Ok(())
+    }
+
+    /// An ML-DSA holder begins no session that could exceed its cap on attempts, even after a crash.
+    async fn reach_the_cap(&self) -> Result<(), String> {
+        let row = private::version_uses(&self.key.core.key, self.key.core.version);
+        let set_counts = async |count: u64| {
+            for holder in self.cluster.members() {
+                self.write_private(holder, |batch| batch.put(Column::Private, row.clone(), encode(&count))).await?;
+            }
+            Ok::<_, String>(())
+        };
+        set_counts(ATTEMPTS_PER_VERSION - ATTEMPTS_PER_SIGNATURE).await?;
+        let on = self.any_member()?;
+        for signer in self.signers_through(on).await? {
+            if !self.client.warnings(signer).await?.iter().any(|warning| warning.contains("than is advised")) {
+                return Err(format!("node {signer} does not advise a rotation"));
+            }
+            self.cluster.restart(signer, self.cluster.crash(signer).await?).await?;
+            self.cluster.recover().await?;
+        }
+        match self.client.retry(async || self.ask(on, self.signing_request()).await).await? {
+            Err(refusal) if refusal.message.contains("as many signatures as is safe") => set_counts(0).await,
+            other => Err(format!("beyond the cap, the answer is {other:?}")),
+        }
     }
 
     async fn revoke_in_a_session(&self, bug: Option<Bug>) -> Result<(), String> {

@@ -225,7 +225,7 @@ impl Search<'_> {
         let values = match name.as_str() {
             "principal.name" | "resource.name" => Values::Name,
             "resource.purpose" => Values::one_of(purposes.into_iter().chain(["checkpoint"])),
-            "resource.suite" => Values::one_of(KeySuite::ALL.into_iter().chain([KeySuite::Rsa]).map(KeySuite::name)),
+            "resource.suite" => Values::one_of(KeySuite::KNOWN.iter().map(|suite| suite.name())),
             "resource.origin" => Values::one_of([KeyOrigin::Generated, KeyOrigin::Imported].map(KeyOrigin::name)),
             "resource.state" => Values::one_of(KEY_STATES.map(KeyState::name).into_iter().chain(["missing"])),
             "resource.class" => Values::one_of(KeyClass::ALL.map(KeyClass::name).into_iter().chain(["none"])),

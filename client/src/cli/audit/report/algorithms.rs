@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use serde::Serialize;
 use symbolon_client::KeySuite;
 use symbolon_client::describe::compliance::inventory::{self, Key};
+use symbolon_client::settings::Setting;
 use symbolon_protocol::internal::strict::Strictness;
 
 use super::broken_curve::BrokenCurve;
@@ -34,17 +35,20 @@ pub(crate) struct Args {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Step {
+    ReplaceMlDsa,
     Rotate,
     Reencrypt,
     LimitExposure,
     Migrate,
+    MigrateToMlDsa,
     Retire,
     AwaitStandard,
 }
 
 impl Step {
     /// `succeeded` are the keys that have a quantum-resistant successor.
-    fn of(key: &Key, succeeded: &BTreeSet<&str>) -> Option<Self> {
+    fn of(key: &Key, succeeded: &BTreeSet<&str>, settings: &BTreeSet<Setting>) -> Option<Self> {
+        let suits_ml_dsa = settings.contains(&Setting::MlDsa) && KeySuite::MlDsa65.signs(key.payload);
         match Algorithm::of(key).exposure {
             Exposure::Retroactive if !key.purpose().can_be_post_quantum() => Some(Self::LimitExposure),
             Exposure::Retroactive if key.in_use().last().is_some_and(|newest| newest.is_post_quantum) => {
@@ -52,16 +56,23 @@ impl Step {
             }
             Exposure::Retroactive => Some(Self::Rotate),
             Exposure::Forgery if succeeded.contains(key.name.as_str()) => Some(Self::Retire),
+            Exposure::Forgery if suits_ml_dsa && !key.is_log_key() => Some(Self::MigrateToMlDsa),
             Exposure::Forgery if KeySuite::Ed25519MlDsa65.signs(key.payload) && !key.is_log_key() => {
                 Some(Self::Migrate)
             }
             Exposure::Forgery => Some(Self::AwaitStandard),
-            Exposure::Resistant => None,
+            Exposure::Resistant => key.has_lost_ml_dsa_seats().then_some(Self::ReplaceMlDsa),
         }
     }
 
     const fn advice(self) -> (&'static str, &'static str, Option<&'static str>) {
         match self {
+            Self::ReplaceMlDsa => (
+                "Replace the ML-DSA versions that have lost a seat",
+                "Whoever has the disks of lost or former nodes needs fewer holders than the threshold, or none. Rotate these keys, \
+                 give verifiers the new public keys, and revoke the earlier versions.",
+                Some("symbolon key rotate --all --exposed"),
+            ),
             Self::Rotate => (
                 "Give keys for encryption and derivation a post-quantum version",
                 "New data then resists a quantum computer. Upgrade the clients, agents and custodians of these keys first. A rotated `derive` \
@@ -87,6 +98,12 @@ impl Step {
                  before a quantum computer exists.",
                 Some("symbolon key migrate KEY --suite ed25519-mldsa65 --out migration.json"),
             ),
+            Self::MigrateToMlDsa => (
+                "Migrate signing keys to ML-DSA",
+                "Start with keys whose verifiers are hardest to update. They must support FIPS 204, and get the new public key \
+                 before a quantum computer exists. An ML-DSA key is never refreshed, so give it a limited life.",
+                Some("symbolon key migrate KEY --suite ml-dsa-65 --out migration.json"),
+            ),
             Self::Retire => (
                 "Finish the migrations that have begun",
                 "These keys have a quantum-resistant successor. Move their signers and verifiers to it before the overlap ends.",
@@ -94,7 +111,8 @@ impl Step {
             ),
             Self::AwaitStandard => (
                 "Keep these keys replaceable",
-                "Symbolon has no quantum-resistant suite for what they sign. Keep signatures short-lived, and practise rotation.",
+                "No quantum-resistant suite of this cluster fits what they sign. Keep signatures short-lived, and practise rotation. For \
+                 X.509, JWTs and TLS, the setting `ml-dsa` offers a preview.",
                 None,
             ),
         }
@@ -144,9 +162,13 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     if let Some(file) = file {
         file.write(format!("{:#}\n", cbom::document(&reporter.client, &keys)).as_bytes())?;
     }
-    let report = Report::new(&keys, reporter.client.trust().strictness());
-    let checks_data = args.check && post_quantum::is_default(&reporter.client).await?;
-    let fails = |step| step == Step::Migrate || (checks_data && matches!(step, Step::Rotate | Step::Reencrypt));
+    let settings = post_quantum::settings(&reporter.client).await?;
+    let report = Report::new(&keys, reporter.client.trust().strictness(), &settings);
+    let checks_data = settings.contains(&Setting::PostQuantum);
+    let fails = |step| {
+        matches!(step, Step::ReplaceMlDsa | Step::Migrate | Step::MigrateToMlDsa)
+            || (checks_data && matches!(step, Step::Rotate | Step::Reencrypt))
+    };
     let is_exposed = |planned: &Planned| planned.keys.iter().any(|key| report.exposed.contains(key));
     let open =
         (1..).zip(&report.plan).filter(|(_, planned)| args.check && (fails(planned.step) || is_exposed(planned)));
@@ -172,10 +194,10 @@ pub(super) fn group<T: Ord>(
 }
 
 impl Report {
-    fn new(keys: &[Key], strictness: Strictness) -> Self {
+    fn new(keys: &[Key], strictness: Strictness, settings: &BTreeSet<Setting>) -> Self {
         let resistant = keys.iter().filter(|key| key.is_in_use() && Algorithm::of(key).exposure == Exposure::Resistant);
         let succeeded = resistant.filter_map(|key| key.predecessor.as_deref()).collect();
-        let plan = group(keys, |key| Step::of(key, &succeeded)).map(|(step, keys)| {
+        let plan = group(keys, |key| Step::of(key, &succeeded, settings)).map(|(step, keys)| {
             let (title, advice, command) = step.advice();
             Planned { step, title, advice, command, keys }
         });

@@ -17,6 +17,7 @@ use crate::cli::common::post_quantum::broken_curve_summary;
 enum Harm {
     ComputesKey,
     ControlsKey,
+    UsesLostSeats,
     NeedsOneHolder,
     NeedsSeveralHolders,
     None,
@@ -27,6 +28,7 @@ impl Harm {
         match (Algorithm::of(key).curve, strictness) {
             (Some(_), _) => Self::ComputesKey,
             (None, Strictness::Off) => Self::ControlsKey,
+            (None, Strictness::Strict) if key.has_lost_ml_dsa_seats() => Self::UsesLostSeats,
             (None, Strictness::Strict) if key.purpose() == KeyPurpose::Sign => Self::None,
             (None, Strictness::Strict) if key.in_use().all(|version| version.quantum_margin > 1) => {
                 Self::NeedsSeveralHolders
@@ -41,6 +43,7 @@ impl Harm {
             Self::ControlsKey => {
                 "The attacker uses these keys as an administrator, and can take those that are not hybrid"
             }
+            Self::UsesLostSeats => "The curve does not help, but lost nodes have given away seats of these keys",
             Self::NeedsOneHolder => "The attacker also needs one node that holds these keys, or once did",
             Self::NeedsSeveralHolders => "The attacker also needs several nodes that hold these keys, or once did",
             Self::None => "The attacker cannot sign with these keys",
@@ -51,6 +54,7 @@ impl Harm {
         match self {
             Self::ComputesKey => Some("replace those that the plan of `symbolon report algorithms` has a step for"),
             Self::ControlsKey => Some("run `symbolon cluster strict status`, and take its steps"),
+            Self::UsesLostSeats => Some("run `symbolon key rotate --all --exposed`, and revoke the earlier versions"),
             Self::NeedsOneHolder => {
                 Some("rotate them whenever a holder is lost; with four nodes or more, add --quantum-threshold")
             }

@@ -3,6 +3,7 @@
 use serde::Serialize;
 use symbolon_client::KeyPurpose;
 use symbolon_client::describe::compliance::inventory::{Key, Version};
+use symbolon_protocol::internal::ml_dsa::Level;
 use symbolon_protocol::internal::strict::Strictness;
 use symbolon_protocol::internal::{Algorithm as Signing, EcdsaCurve};
 
@@ -116,6 +117,9 @@ impl Algorithm {
                 Signing::Rsa => Algorithm { name: "RSA", curve: None, ..ED25519 },
                 Signing::Bip340 => classical("BIP-340", "signature", "secp256k1", Exposure::Forgery),
                 Signing::Ed25519MlDsa65 => resistant("Ed25519+ML-DSA-65", "signature", 3),
+                Signing::MlDsa(Level::MlDsa44) => resistant("ML-DSA-44", "signature", 2),
+                Signing::MlDsa(Level::MlDsa65) => resistant("ML-DSA-65", "signature", 3),
+                Signing::MlDsa(Level::MlDsa87) => resistant("ML-DSA-87", "signature", 5),
             },
             KeyPurpose::Encrypt => {
                 classical("Threshold PRF with AES-256-GCM", "ae", "ristretto255", Exposure::Retroactive)

@@ -300,7 +300,7 @@ impl Drain<'_> {
                  would be left, and it needs {}",
                 fewest_holders(threshold, Some(seats))
             );
-            let hint = "add a new node first with `symbolon member add`, or rotate the key to other holders, move its data, \
+            let hint = "add a new node first with `symbolon member add`, or rotate the key to other holders, move its data or verifiers, \
                         and destroy this version";
             return Err(Error::new(ErrorCode::WrongState, message).with_hint(hint).into());
         }

@@ -13,6 +13,7 @@ use symbolon_protocol::backup::custodian::Custody;
 use symbolon_protocol::date::DAY_MS;
 use symbolon_protocol::id::Threshold;
 use symbolon_protocol::internal::config::{Difference, KeyConfiguration};
+use symbolon_protocol::internal::ml_dsa::check_shape;
 use symbolon_protocol::kind::KeyKind;
 use symbolon_protocol::limits::{DEFAULT_ROSTER_NODES, DESTROY_WAIT_MS};
 use symbolon_protocol::state::log_key::LOG_KEY;
@@ -136,13 +137,13 @@ impl Planner<'_> {
         if kind.purpose().protects_data() && (rules.rounds.is_some() || rules.grace.is_some()) {
             return place.at("rules").refuse("`rounds` and `grace` are for signing keys");
         }
-        policy = rules.over(&place.at("rules"), policy)?;
+        policy = rules.over(&place.at("rules"), policy.preset_for(kind.suite()))?;
         if let Some(payload) = stated.payload.as_ref().filter(|payload| **payload != Payload::of(&policy.content)) {
             policy.content = payload.rule(&place.at("payload"))?;
         }
         if present != Some(&policy) {
             place.admit(policy.check().and_then(|()| policy.check_for(kind)))?;
-            place.admit(self.class_of(&policy).map_or(Ok(()), |rules| rules.admit(&policy)))?;
+            place.admit(self.class_of(&policy).map_or(Ok(()), |rules| rules.for_suite(kind.suite()).admit(&policy)))?;
         }
         Ok(policy)
     }
@@ -169,7 +170,10 @@ impl Planner<'_> {
         let kind = kind(&name, stated, place)?;
         let purpose = kind.purpose();
         let policy = self.policy(stated, place, kind, None)?;
-        let holders = self.holders(stated, place, &policy)?;
+        let holders = self.holders(stated, place, &policy, kind.suite())?;
+        if kind.suite().is_ml_dsa() {
+            self.check_ml_dsa(&holders, place)?;
+        }
         let is_default = purpose.can_be_post_quantum() && self.settings.contains(&Setting::PostQuantum);
         let quantum_threshold = quantum_threshold(stated, place, purpose)?;
         let is_post_quantum = stated.post_quantum.unwrap_or(is_default || quantum_threshold.is_some());
@@ -224,10 +228,7 @@ impl Planner<'_> {
         place: &Place,
     ) -> Checked<Vec<String>> {
         let strictness = self.cluster.strictness;
-        let count = holders.holders.unwrap_or(self.cluster.membership.members.len().min(DEFAULT_ROSTER_NODES));
-        let threshold = holders.threshold.or(holders.quorum.map(|quorum| quorum.of(count)));
-        let threshold = threshold.map_or(Threshold::default_for(count), |threshold| Threshold::new(threshold, count));
-        let Some(threshold) = threshold else { return Ok(Vec::new()) };
+        let Some((threshold, count)) = self.shape(holders) else { return Ok(Vec::new()) };
         let usual = if strictness.is_strict() { QuantumThreshold::Auto } else { QuantumThreshold::Holders(1) };
         let resolved = asked
             .unwrap_or(usual)
@@ -237,9 +238,27 @@ impl Planner<'_> {
         Ok(seats::outcome(needed, strictness).map(|line| format!("# {line}")).into())
     }
 
-    fn holders(&self, stated: &file::Key, place: &Place, policy: &KeyPolicy) -> Checked<PlanOptions> {
+    /// Refuses a new ML-DSA key that the cluster would refuse.
+    fn check_ml_dsa(&self, holders: &PlanOptions, place: &Place) -> Checked<()> {
+        if !self.settings.contains(&Setting::MlDsa) {
+            return place.at("suite").refuse("ML-DSA keys need the setting `ml-dsa`");
+        }
+        place.admit(self.shape(holders).map_or(Ok(()), |(threshold, count)| check_shape(threshold, count)))
+    }
+
+    /// The threshold of a new key, and the number of its holders.
+    fn shape(&self, holders: &PlanOptions) -> Option<(Threshold, usize)> {
+        let count = holders.holders.unwrap_or(DEFAULT_ROSTER_NODES).min(self.cluster.membership.members.len());
+        let threshold = holders.threshold.or(holders.quorum.map(|quorum| quorum.of(count)));
+        Some((threshold.map_or(Threshold::default_for(count), |threshold| Threshold::new(threshold, count))?, count))
+    }
+
+    fn holders(&self, stated: &file::Key, place: &Place, policy: &KeyPolicy, suite: KeySuite) -> Checked<PlanOptions> {
         let nodes = self.cluster.membership.members.len();
-        let count = stated.holders.unwrap_or(nodes.min(DEFAULT_ROSTER_NODES));
+        let quorum = self.class_of(policy).map(|rules| rules.quorum).or(policy.class.map(KeyClass::quorum));
+        let options = PlanOptions { threshold: stated.threshold, roster: Vec::new(), holders: stated.holders, quorum };
+        let options = options.for_suite(suite, nodes);
+        let count = options.holders.unwrap_or(nodes.min(DEFAULT_ROSTER_NODES));
         if count > nodes {
             return place.at("holders").refuse(format!("the cluster has {nodes} nodes"));
         }
@@ -249,8 +268,7 @@ impl Planner<'_> {
             let threshold = Threshold::new(threshold, count).ok_or_else(unfit)?;
             place.admit(self.class_of(policy).map_or(Ok(()), |rules| rules.admit_threshold(threshold, count)))?;
         }
-        let quorum = self.class_of(policy).map(|rules| rules.quorum).or(policy.class.map(KeyClass::quorum));
-        Ok(PlanOptions { threshold: stated.threshold, roster: Vec::new(), holders: stated.holders, quorum })
+        Ok(options)
     }
 
     fn change(&mut self, key: &KeyConfiguration, stated: &file::Key, place: &Place) -> Checked<()> {

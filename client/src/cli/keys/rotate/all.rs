@@ -151,7 +151,7 @@ impl Settings {
 
     /// Why a key's next version cannot have the quantum threshold that is asked for, or that it inherits.
     async fn obstacle(self, client: &Client, key: &VerifiedKey) -> Option<String> {
-        let core = &key.any_current()?.core;
+        let core = &key.any_current().filter(|_| key.purpose().can_be_post_quantum())?.core;
         let inherited = core.seats().and_then(|_| core.holders_needed().to_attack_without_curve.try_into().ok());
         let wanted = self.options.quantum_threshold.or(inherited.map(QuantumThreshold::Holders))?;
         // The rotation itself reports a plan that fails.
@@ -369,7 +369,9 @@ fn finish(
         secrets.into_iter().try_for_each(|moved| rewrap::print(context, moved.document))?;
     }
     if goal == Goal::Unexposed && done > 0 {
-        context.out.note("move files and other ciphertexts to the new versions, and then delete the earlier ones");
+        context
+            .out
+            .note("move files, other ciphertexts and verifiers to the new versions, and then delete the earlier ones, or revoke those that sign");
     }
     if failed == 0 && !are_secrets_left && !plan.iter().any(|(_, step)| matches!(step, Step::Unknown(_))) {
         return Ok(());

@@ -102,6 +102,7 @@ fn provoked(condition: Condition) -> Vitals {
         VersionStaged => keys.backup.overdue_staged = [key()].into(),
         KeysCannotWrite => keys.write_margins = vec![(key(), -1)],
         KeysAtWriteMargin => keys.write_margins = vec![(key(), 0)],
+        MlDsaSeatsLost => keys.lost_ml_dsa_seats = [(1, [key()].into())].into(),
         SeatsLost => keys.lost_seats = [(1, [key()].into())].into(),
         PrfKeyExposed => keys.exposed_prf_keys = [key()].into(),
         RolesWithoutBroker => vitals.roles_without_broker = 2,

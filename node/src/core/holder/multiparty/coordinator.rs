@@ -16,13 +16,12 @@ use symbolon_protocol::contribute::Standing;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::internal::Multiparty;
-use symbolon_protocol::internal::session::{Partials, RsaJob};
+use symbolon_protocol::internal::session::{Partials, RsaJob, Verification};
 use symbolon_protocol::multiparty::paillier::PRIMES;
-use symbolon_protocol::multiparty::{self, Answer, Call, Choice, PROGRESS, Selection, Task};
+use symbolon_protocol::multiparty::{Answer, Call, Choice, PROGRESS, Selection, Task};
 use symbolon_protocol::peer::PeerCall;
 use symbolon_protocol::release::Caller;
 use symbolon_protocol::request::{SignedRequest, VerifiedRequest};
-use symbolon_protocol::suite::{TaprootTweak, VerifyingKey};
 use symbolon_protocol::wire::Bytes;
 
 use super::recent::{FAILURE_MS, RecentSets};
@@ -60,8 +59,7 @@ struct Job<'a> {
     messages: &'a [Bytes],
     core: &'a Arc<CertificateCore>,
     protocol: Multiparty,
-    /// The key under which the signatures must verify.
-    key: VerifyingKey,
+    verification: Verification,
 }
 
 pub(crate) struct MultipartyCoordinator<P: Platform> {
@@ -106,7 +104,8 @@ impl<P: Platform> MultipartyCoordinator<P> {
             let protocol = self.signer.protocol_of(suite)?;
             protocol.check_messages(suite, body, messages)?;
             let key = core.verifying_key().ok_or_else(|| Refusal::new(ErrorCode::Internal, "the key is malformed"))?;
-            let job = Job { request, caller, messages, core, protocol, key: TaprootTweak::apply(&body.context, key)? };
+            let verification = Verification::of_request(&body.context, key)?;
+            let job = Job { request, caller, messages, core, protocol, verification };
             match self.run(&job, &auth_context, &mut claim).await {
                 Ok(signed) => return Ok(signed),
                 Err(refusal) => self.shared.prepare_retry(refusal, (core, &mut claim), retries).await?,
@@ -209,11 +208,11 @@ impl<P: Platform> MultipartyCoordinator<P> {
         (signers, claim): (&[NodeId], &Claim),
         selection: &mut Selection,
     ) -> Option<Vec<Bytes>> {
-        let key = &job.key;
         let payload_type = &job.caller.request.body().payload_type;
         let is_valid =
-            |(message, signature): (&Bytes, &Bytes)| multiparty::verifies(key, payload_type, &message.0, &signature.0);
-        let timeout = self.cx.round_trips.extend(job.protocol.session_timeout(signers.len()), 4) + GRACE;
+            |(message, signature): (&Bytes, &Bytes)| job.verification.accepts(payload_type, &message.0, &signature.0);
+        let timeout =
+            self.cx.round_trips.extend(job.protocol.session_timeout(signers.len()), job.protocol.round_trips()) + GRACE;
         let mut answers = self.ask(job, signers, (selection.task(signers, job.messages), claim), timeout);
         let mut silent = BTreeSet::from_iter(signers.iter().copied());
         loop {

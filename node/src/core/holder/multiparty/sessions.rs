@@ -29,7 +29,7 @@ const RETRY: Duration = Duration::from_millis(2);
 /// How often a waiting party checks that the others are reachable.
 pub(super) const WATCH: Duration = Duration::from_millis(250);
 /// The fixed charge for each message against its sender's quota, in addition to its length.
-const OVERHEAD_BYTES: usize = 4_096;
+pub(super) const OVERHEAD_BYTES: usize = 4_096;
 
 type Received = (NodeId, Bytes);
 pub(super) type Rng<P> = <<P as Platform>::Environment as Environment>::Rng;
@@ -49,7 +49,7 @@ pub(super) struct Terms {
     pub(super) timeout: Duration,
     /// The longest wait for the others in one round.
     pub(super) round_timeout: Duration,
-    /// How many bytes each other party may send.
+    /// How many bytes each other party may send ahead of the rounds that this node has finished.
     pub(super) quota: usize,
 }
 
@@ -95,6 +95,14 @@ impl<P: Platform> Sessions<P> {
         let left = quota.checked_sub(message.body.0.len() + OVERHEAD_BYTES);
         *quota = left.ok_or_else(|| Refusal::new(ErrorCode::TooLarge, "more was sent than a session needs"))?;
         sender.send((from, message.body)).map_err(|_| unknown())
+    }
+
+    /// Gives the senders of a round their quota back. An ML-DSA session has many large rounds.
+    fn refund(&self, session: &Digest, round: &Messages) {
+        let mut mailboxes = lock(&self.mailboxes);
+        for (node, quota) in mailboxes.get_mut(session).into_iter().flat_map(|mailbox| &mut mailbox.quotas) {
+            *quota += round.get(node).map_or(0, |message| message.0.len() + OVERHEAD_BYTES);
+        }
     }
 
     /// Opens this node's mailbox for a session.
@@ -210,6 +218,7 @@ impl<'a, P: Platform> Link<'a, P> {
     async fn receive_round(&mut self) -> Result<Messages, Refusal> {
         loop {
             if let Some(round) = self.inbox.take_round() {
+                self.sessions.refund(&self.terms.id, &round);
                 return Ok(round);
             }
             match P::timeout(WATCH, self.receive()).await {

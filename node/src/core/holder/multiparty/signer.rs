@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -11,10 +11,11 @@ use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{KeyId, KeyVersion, Name, NodeId};
 use symbolon_protocol::internal::Multiparty;
+use symbolon_protocol::internal::ml_dsa::{ATTEMPTS_PER_SIGNATURE, Level, Moment, Shape, nonces_per_attempt};
 use symbolon_protocol::internal::session::{RsaJob, Step};
 use symbolon_protocol::multiparty::{self, Answer, Call, Message, Release, Status, Task, aborted};
 use symbolon_protocol::release::{Caller, Host as _};
-use symbolon_protocol::suite::{KeySuite, TaprootTweak};
+use symbolon_protocol::suite::{KeySuite, MlDsaContext, TaprootTweak};
 use symbolon_protocol::table::StoreFault;
 use symbolon_protocol::wire::Bytes;
 use tokio::sync::oneshot;
@@ -22,7 +23,7 @@ use tokio::sync::oneshot;
 use super::cggmp24::Cggmp24;
 use super::pairs::PairSetups;
 use super::recent::Failures;
-use super::sessions::{Resend, Sessions, Terms, no_release};
+use super::sessions::{OVERHEAD_BYTES, Resend, Sessions, Terms, no_release};
 use super::slots::{Slots, Taken};
 use super::wear::Wear;
 use crate::core::consensus::{Consensus, Replica};
@@ -37,10 +38,14 @@ const FROST_SESSIONS: usize = 128;
 const ECDSA_SLOTS_PER_CORE: usize = 32;
 /// RSA work in progress for each core, in partial signatures of RSA-2048. That is about a second.
 const RSA_SLOTS_PER_CORE: usize = 128;
+/// ML-DSA work in progress for each core, in nonces of one attempt at each message. That is about a third of a second.
+const ML_DSA_SLOTS_PER_CORE: usize = 512;
 /// The timeout of one round, and so the delay that a dead or slow signer causes.
 const ROUND_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// How many bytes one signer may send to another in a session.
+/// How many bytes of one signer may wait for another in a session.
 const QUOTA: usize = 512 << 10;
+// A signer may be a round ahead, and the largest two rounds in a row are these.
+const _: () = assert!(Level::MlDsa65.attempt_bytes(Shape::ThreeOfFive) + 3 * OVERHEAD_BYTES <= QUOTA);
 
 /// What keeps this node from signing with ECDSA keys, or soon will.
 #[derive(Debug, Default)]
@@ -48,7 +53,7 @@ pub(crate) struct EcdsaHealth {
     pub(crate) banned: BTreeSet<NodeId>,
     /// The peers with which set-ups keep failing.
     pub(crate) unpaired: BTreeSet<NodeId>,
-    /// The P-256 keys that have signed so much that they should be rotated.
+    /// The P-256 and ML-DSA keys that have signed so much that they should be rotated.
     pub(crate) worn: BTreeSet<Name>,
 }
 
@@ -64,6 +69,8 @@ pub(crate) struct MultipartySigner<P: Platform> {
     frost_slots: Slots,
     ecdsa_slots: Slots,
     rsa_slots: Slots,
+    ml_dsa_slots: Slots,
+    ml_dsa_sessions: AtomicU64,
 }
 
 impl<P: Platform> MultipartySigner<P> {
@@ -81,6 +88,8 @@ impl<P: Platform> MultipartySigner<P> {
             frost_slots: Slots::new(cx.me, FROST_SESSIONS),
             ecdsa_slots: Slots::new(cx.me, ECDSA_SLOTS_PER_CORE * cx.env.cores()),
             rsa_slots: Slots::new(cx.me, RSA_SLOTS_PER_CORE * cx.env.cores()),
+            ml_dsa_slots: Slots::new(cx.me, ML_DSA_SLOTS_PER_CORE * cx.env.cores()),
+            ml_dsa_sessions: AtomicU64::new(0),
             cx,
             replica,
             signer,
@@ -230,7 +239,7 @@ impl<P: Platform> MultipartySigner<P> {
             status.sets.entry(signers).or_default().has_failed = true;
         }
         match protocol {
-            Multiparty::FrostEd25519 | Multiparty::FrostBip340 | Multiparty::Rsa => {}
+            Multiparty::FrostEd25519 | Multiparty::FrostBip340 | Multiparty::Rsa | Multiparty::Mithril(_) => {}
             Multiparty::Cggmp24(_) => self.cggmp24.report(&mut status),
             Multiparty::Dkls23(_) => return Ok(Answer::Paired(status, self.pairs.report(core))),
         }
@@ -257,10 +266,20 @@ impl<P: Platform> MultipartySigner<P> {
             (Multiparty::Dkls23(_), Task::SignPaired(signers, messages, ids)) => {
                 let setups = self.pairs.select(core.key.suite(), signers, ids)?;
                 let slots = self.ecdsa_slots.take(caller.coordinator, messages.len() * setups.len())?;
-                self.wear.count(&core, messages.len())?;
+                self.wear.count(&core, messages.len() as u64)?;
                 Ok((slots, signer(core, None).paired(setups)))
             }
-            (Multiparty::Cggmp24(_) | Multiparty::Dkls23(_) | Multiparty::Rsa, _) => {
+            (Multiparty::Mithril(level), Task::Sign(signers, messages)) => {
+                let context = MlDsaContext::of_request(&caller.request.body().context)?;
+                let nonces = messages.len() * nonces_per_attempt(level, signers.len());
+                let slots = self.ml_dsa_slots.take(caller.coordinator, nonces)?;
+                // Only the first release syncs, so all attempts that the session may make are counted before it.
+                self.wear.count(&core, most_attempts(messages))?;
+                let moment =
+                    Moment { clock_ms: self.cx.now_ms(), serial: self.ml_dsa_sessions.fetch_add(1, Ordering::Relaxed) };
+                Ok((slots, signer(core, None).for_ml_dsa(context, moment)))
+            }
+            (Multiparty::Cggmp24(_) | Multiparty::Dkls23(_) | Multiparty::Rsa | Multiparty::Mithril(_), _) => {
                 Err(Refusal::new(ErrorCode::EpochChanged, "the state version has just changed"))
             }
         }
@@ -275,11 +294,11 @@ impl<P: Platform> MultipartySigner<P> {
     ) -> Result<Vec<Bytes>, Refusal> {
         let (signers, messages) = call.task.signing().ok_or_else(|| aborted("there is nothing to sign"))?;
         let id = call.session_id(caller.coordinator);
-        let prepared = self.prepare_session(protocol, (caller, &call.task), core);
+        let prepared = self.prepare_session(protocol, (caller, &call.task), Arc::clone(&core));
         let (slots, signer) = prepared.inspect_err(|_| self.sessions.abort(id, signers, Resend::UntilOpened))?;
-        let is_recorded = AtomicBool::new(false);
+        let releases = AtomicU64::new(0);
         let release = |contribution| {
-            if is_recorded.swap(true, Ordering::Relaxed) {
+            if releases.fetch_add(1, Ordering::Relaxed) > 0 {
                 let Signer { gate, host, .. } = &*self.signer;
                 let again = move |()| multiparty::release_again((gate, host), caller, call, contribution);
                 return host.lease.await_fresh(&caller.request).map(again).boxed();
@@ -288,8 +307,9 @@ impl<P: Platform> MultipartySigner<P> {
             released.inspect(|result| self.cx.counters.share(result)).boxed()
         };
         let payload_type = caller.request.body().payload_type.clone();
+        let counted = most_attempts(messages);
         let messages = messages.to_vec();
-        let timeout = self.cx.round_trips.extend(protocol.session_timeout(signers.len()), 4);
+        let timeout = self.cx.round_trips.extend(protocol.session_timeout(signers.len()), protocol.round_trips());
         let terms = |priority, round_timeout| Terms {
             id,
             signers: signers.clone(),
@@ -304,7 +324,7 @@ impl<P: Platform> MultipartySigner<P> {
                     .sign((&terms(Priority::Low, timeout), slots), &release, (signer, payload_type, messages))
                     .await
             }
-            Multiparty::FrostEd25519 | Multiparty::FrostBip340 | Multiparty::Dkls23(_) => {
+            Multiparty::FrostEd25519 | Multiparty::FrostBip340 | Multiparty::Dkls23(_) | Multiparty::Mithril(_) => {
                 let terms = terms(Priority::Normal, ROUND_TIMEOUT);
                 self.sessions
                     .run(&terms, &release, move |seat, rng| signer.start(seat, &payload_type, &messages, rng))
@@ -312,9 +332,19 @@ impl<P: Platform> MultipartySigner<P> {
             }
             Multiparty::Rsa => return Err(aborted("RSA has no sessions")),
         };
+        if let Multiparty::Mithril(_) = protocol {
+            // Each attempt has one release, but a co-signer may have seen a last one's challenges and given up.
+            let attempts = releases.load(Ordering::Relaxed) + u64::from(ended.was_opened && ended.result.is_err());
+            self.wear.refund(&core, counted.saturating_sub(attempts))?;
+        }
         if ended.result.is_err() {
             self.pairs.ban_cheaters();
         }
         self.failures.note(signers, ended)
     }
+}
+
+/// The most attempts of an ML-DSA session.
+const fn most_attempts(messages: &[Bytes]) -> u64 {
+    messages.len() as u64 * ATTEMPTS_PER_SIGNATURE
 }

@@ -1,14 +1,16 @@
-//! Counts the signatures of each P-256 key version, so that its rotation can be advised (`docs/spec/ecdsa.md`).
+//! Counts what this node does with each key version whose uses are limited: the signatures of P-256
+//! (`docs/spec/ecdsa.md`), and the attempts of ML-DSA (`docs/spec/ml-dsa.md`).
 //!
-//! What a co-signer learns concerns the key and not one share, so a refresh does not reset the count.
+//! What a co-signer learns concerns the key and not one share, so neither a refresh nor healing resets the count.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use symbolon_protocol::certificate::CertificateCore;
-use symbolon_protocol::error::Refusal;
+use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{KeyId, KeyVersion, Name};
 use symbolon_protocol::internal::earlier;
+use symbolon_protocol::internal::ml_dsa::ATTEMPTS_PER_VERSION;
 use symbolon_protocol::internal::session::P256_SIGNATURES_PER_VERSION;
 use symbolon_protocol::schema::private;
 use symbolon_protocol::suite::KeySuite;
@@ -32,23 +34,47 @@ impl<P: Platform> Wear<P> {
         Self { cx, worn: Mutex::default() }
     }
 
-    /// Counts signatures before their session. The sync of its usage record makes the count durable.
-    pub(super) fn count(&self, core: &CertificateCore, signatures: usize) -> Result<(), Refusal> {
-        // On secp256k1 the bias is 2^-128.
-        if core.key.suite() != KeySuite::EcdsaP256 {
-            return Ok(());
-        }
-        let mut worn = lock(&self.worn);
-        let row = private::version_uses(&core.key, core.version);
-        let stored = || -> Result<Option<u64>, StoreFault> {
-            Ok(self.cx.store.get(Column::Private, &row)?.map(|bytes| decode(&bytes)).transpose()?)
+    /// Counts uses before their session, or refuses them. The sync of its usage record makes the count durable.
+    pub(super) fn count(&self, core: &CertificateCore, uses: u64) -> Result<(), Refusal> {
+        let (advised, most) = match core.key.suite() {
+            KeySuite::EcdsaP256 => (P256_SIGNATURES_PER_VERSION, u64::MAX),
+            suite if suite.is_ml_dsa() => (ATTEMPTS_PER_VERSION / 2, ATTEMPTS_PER_VERSION),
+            // On secp256k1 the bias is 2^-128.
+            _ => return Ok(()),
         };
-        let count = stored().or_stop(&self.cx)?.unwrap_or(0).saturating_add(signatures.try_into().unwrap_or(u64::MAX));
-        if count >= P256_SIGNATURES_PER_VERSION {
+        let mut worn = lock(&self.worn);
+        let count = self.read(core).or_stop(&self.cx)?.saturating_add(uses);
+        if count >= advised {
             worn.insert((core.key, core.version), core.name.clone());
         }
+        if count > most {
+            let message = format!(
+                "version {} of key `{1}` has made as many signatures as is safe: run `symbolon key rotate {1}`",
+                core.version, core.name
+            );
+            return Err(Refusal::new(ErrorCode::WrongState, message));
+        }
+        self.write(core, count)
+    }
+
+    /// Takes back uses that were counted, and did not happen.
+    pub(super) fn refund(&self, core: &CertificateCore, uses: u64) -> Result<(), Refusal> {
+        let _counting = lock(&self.worn);
+        match self.read(core).or_stop(&self.cx)? {
+            // The version was erased meanwhile.
+            0 => Ok(()),
+            count => self.write(core, count.saturating_sub(uses)),
+        }
+    }
+
+    fn read(&self, core: &CertificateCore) -> Result<u64, StoreFault> {
+        let stored = self.cx.store.get(Column::Private, &private::version_uses(&core.key, core.version))?;
+        Ok(stored.map_or(Ok(0), |bytes| decode(&bytes))?)
+    }
+
+    fn write(&self, core: &CertificateCore, count: u64) -> Result<(), Refusal> {
         let mut batch = Batch::default();
-        batch.put(Column::Private, row, encode(&count));
+        batch.put(Column::Private, private::version_uses(&core.key, core.version), encode(&count));
         self.cx.store.write(batch).or_stop(&self.cx)
     }
 

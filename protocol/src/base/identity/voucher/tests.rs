@@ -3,13 +3,12 @@
 
 use curve25519_dalek::Scalar;
 use curve25519_dalek::edwards::EdwardsPoint;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::*;
 use crate::base::identity::committing::{committing_identity, forging_identity, reproducible_identity};
 use crate::base::identity::{Domain, Identity};
 
-const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/vectors/voucher.json");
 const CLUSTER: ClusterId = ClusterId::from_bytes([7; 32]);
 const SEED: [u8; 32] = [3; 32];
 /// Where the ML-DSA key and the first signature begin in an encoded voucher.
@@ -182,10 +181,7 @@ fn the_published_vector_is_reproduced() {
         "payloads": payloads,
         "voucher": hex::encode(encode(&voucher)),
     });
-    if std::env::var_os("SYMBOLON_RECORD").is_some() {
-        std::fs::write(FILE, format!("{vector:#}\n")).unwrap();
-    }
-    assert_eq!(serde_json::from_slice::<Value>(&std::fs::read(FILE).unwrap()).unwrap(), vector);
+    assert_eq!(crate::testing::published_vector("voucher.json", &vector), vector);
 }
 
 #[test]

@@ -8,6 +8,7 @@ use crate::base::error::{Detail, ErrorCode, Refusal};
 use crate::base::id::Threshold;
 use crate::format::v1::payload::ContentRule;
 use crate::model::class::KeyClass;
+use crate::model::suite::KeySuite;
 
 /// The minimum threshold, as a fraction of a key's holders.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,6 +56,12 @@ impl ClassRules {
     #[must_use]
     pub fn built_in(class: KeyClass) -> Self {
         Self { policy: class.policy(), quorum: class.quorum() }
+    }
+
+    /// The rules as they bind a key of a suite. They waive the refresh for ML-DSA.
+    #[must_use]
+    pub fn for_suite(&self, suite: KeySuite) -> Self {
+        Self { policy: self.policy.clone().preset_for(suite), quorum: self.quorum }
     }
 
     /// Checks the limits, and that the policy names `class` and has no payload rule.

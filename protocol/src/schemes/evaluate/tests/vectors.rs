@@ -9,8 +9,6 @@ use super::*;
 use crate::schemes::sign::arithmetic::testing::core_of;
 use crate::testing::node;
 
-const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/vectors/evaluation.json");
-
 /// A 2-of-3 key. Holders 1 and 3 answer.
 struct Key {
     secret: Scalar,
@@ -130,8 +128,6 @@ fn vectors() -> Value {
 
 #[test]
 fn the_published_vectors_are_reproduced() {
-    if std::env::var_os("SYMBOLON_RECORD").is_some() {
-        std::fs::write(FILE, format!("{:#}\n", vectors())).unwrap();
-    }
-    assert_eq!(serde_json::from_slice::<Value>(&std::fs::read(FILE).unwrap()).unwrap(), vectors());
+    let vectors = vectors();
+    assert_eq!(crate::testing::published_vector("evaluation.json", &vectors), vectors);
 }

@@ -181,6 +181,7 @@ fn check_votes(
         && core.has_all_words()
         && core.pieces() == pieces
         && (core.key.suite() != KeySuite::Rsa || rules.has_import)
+        && (!core.key.suite().is_ml_dsa() || rules.has_ml_dsa)
         && Threshold::new(core.threshold.get(), roster.len()).is_some();
     if !fits {
         return refuse(ErrorCode::WrongState, "the shares belong to another attempt of the restore: repeat it");
@@ -256,7 +257,7 @@ pub(super) fn activate(
     }
     let KeyExtras { deletion, is_excluded, earlier, is_post_quantum } =
         read(tables, &schema::restored_extras(id))?.unwrap_or_default();
-    if (is_post_quantum || core.is_post_quantum()) && Rules::of(cluster.state_version)?.has_post_quantum {
+    if (is_post_quantum || core.has_prf_keys()) && Rules::of(cluster.state_version)?.has_post_quantum {
         post_quantum::require(tables, id)?;
     }
     if core.has_seating() {

@@ -14,7 +14,6 @@ use crate::model::seats::Seats;
 use crate::sharing::generate::{Ceremony, PrfKeys};
 use crate::state::keys::post_quantum;
 
-const VECTORS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/vectors/seats.json");
 const SECRET: [u8; 32] = [7; 32];
 
 /// The threshold, the number of seats and the tolerance of every shape with up to seven nodes.
@@ -325,10 +324,7 @@ fn the_published_seats_give_the_published_output() {
         "derive_path": path,
         "output": hex(version.truth(&replies).expose()),
     });
-    if std::env::var_os("SYMBOLON_RECORD").is_some() {
-        std::fs::write(VECTORS, format!("{vector:#}\n")).unwrap();
-    }
-    assert_eq!(std::fs::read_to_string(VECTORS).unwrap(), format!("{vector:#}\n"));
+    assert_eq!(crate::testing::published_vector("seats.json", &vector), vector);
 }
 
 mod constant_time {

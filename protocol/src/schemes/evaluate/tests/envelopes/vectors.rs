@@ -8,8 +8,6 @@ use super::*;
 use crate::base::id::ClusterId;
 use crate::schemes::sign::arithmetic::testing::core_of;
 
-const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/vectors/envelope.json");
-
 fn recipient(cluster: &ClusterId) -> Recipient {
     Recipient::generate(&identity(ROOT), cluster, &mut ChaCha20Rng::seed_from_u64(0))
 }
@@ -57,10 +55,7 @@ fn list<T>(value: &Value, read: impl Fn(&Value) -> T) -> Vec<T> {
 
 #[test]
 fn the_published_replies_open() {
-    if std::env::var_os("SYMBOLON_RECORD").is_some() {
-        std::fs::write(FILE, format!("{:#}\n", record())).unwrap();
-    }
-    let vectors: Value = serde_json::from_slice(&std::fs::read(FILE).unwrap()).unwrap();
+    let vectors = crate::testing::published_vector("envelope.json", &record());
     let recipient = recipient(&ClusterId::from_bytes(bytes(&vectors["cluster"])));
     assert_eq!(encode(recipient.offer()), bytes::<Vec<u8>>(&vectors["offer"]));
     let sessions = list(&vectors["requests"], |request| {

@@ -1,6 +1,7 @@
-//! Drives one node through an attempt to generate an RSA key: collects each round's messages, repeats its own, and
-//! reports who is silent (`docs/spec/rsa-generation.md`).
+//! Drives one node through an attempt to generate an RSA or ML-DSA key from replicated seeds: collects each round's
+//! messages, repeats its own, and reports who is silent (`docs/spec/rsa-generation.md`, `docs/spec/ml-dsa.md`).
 
+mod generator;
 mod sealing;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
@@ -12,8 +13,9 @@ use std::mem;
 use rand_core::CryptoRngCore;
 use zeroize::Zeroizing;
 
+use self::generator::{Generator, Next};
 use self::sealing::Sealing;
-use super::message::{RSA_CALL, send};
+use super::message::{ROUND_CALL, send};
 use super::{Effect, Event, Host, ShareId};
 use crate::base::id::{Digest, NodeId};
 use crate::base::step::Step;
@@ -22,8 +24,9 @@ use crate::format::v1::certificate::CertificateCore;
 use crate::model::suite::RsaSize;
 use crate::sharing::generate::message::SecretBytes;
 use crate::sharing::generate::{Ceremony, FaultKind, FaultReport, Participation, ShareSecret, Vote, sign_ready};
-use crate::sharing::rsa;
-use crate::sharing::rsa_generation::party::{Next, Outgoing, Party, Round};
+use crate::sharing::ml_dsa_generation;
+use crate::sharing::replicated::Outgoing;
+use crate::sharing::rsa_generation::party::Party;
 use crate::sharing::rsa_generation::{Fault, Terms};
 use crate::state::keys::rsa_jobs::RsaProgress;
 use crate::state::records::OperationRecord;
@@ -31,10 +34,17 @@ use crate::state::records::OperationRecord;
 // Waiting is counted in polls, of which there are about three a second. A node that is stalled itself does not poll,
 // and so does not blame others for that time.
 
-/// A party that is missing, and has sent nothing for this many polls, is reported.
-const SILENT_POLLS: u32 = 200;
-/// The parties that are missing after this many polls of one round are reported, whatever else they send.
-const STALLED_POLLS: u32 = 2_000;
+/// How many polls a node waits for the parties whose messages are missing.
+struct Patience {
+    /// A party that has sent nothing for this long is reported.
+    silent_polls: u32,
+    /// The parties that are missing after this long in one round are reported, whatever else they send.
+    stalled_polls: u32,
+}
+
+const RSA_PATIENCE: Patience = Patience { silent_polls: 200, stalled_polls: 2_000 };
+/// It ends within the attempt's deadline, so that a spare can take the place of a silent node.
+const ML_DSA_PATIENCE: Patience = Patience { silent_polls: 16, stalled_polls: 24 };
 /// Messages are repeated after this many polls of one round, and then twice and four times as many.
 const FIRST_REPEAT_POLLS: u32 = 3;
 /// From then on they are repeated at this interval, which also shows that the node is alive.
@@ -42,7 +52,7 @@ const REPEAT_POLLS: u32 = 8 * FIRST_REPEAT_POLLS;
 
 /// One node's message of one round.
 #[derive(Debug)]
-pub struct RsaMessage {
+pub struct RoundMessage {
     /// The digest of the attempt.
     pub attempt: Digest,
     /// The round, from 0.
@@ -50,10 +60,10 @@ pub struct RsaMessage {
     /// What the round asks for.
     pub payload: SecretBytes,
 }
-crate::wire_struct!(RsaMessage { attempt, round, payload });
+crate::wire_struct!(RoundMessage { attempt, round, payload });
 
 enum State {
-    Computing(Box<Party>),
+    Computing(Generator),
     Staging(Box<CertificateCore>),
     /// The node has voted READY, and repeats that until the log has all votes.
     Voted(Box<Vote>),
@@ -64,9 +74,9 @@ enum State {
 }
 
 /// This node's part in one attempt. Dropping it wipes its secrets.
-pub(super) struct RsaRun {
+pub(super) struct SeededRun {
     ceremony: Ceremony,
-    /// The roster, ascending: a node's index is its number as a party.
+    /// The roster: a node's index is its number as a party. For RSA it is ascending, and for ML-DSA as it was signed.
     parties: Vec<NodeId>,
     me: NodeId,
     state: State,
@@ -84,11 +94,14 @@ pub(super) struct RsaRun {
     candidates: u64,
 }
 
-impl_fmt!(Debug for RsaRun, |this| "RSA generation in round {}", this.round);
+impl_fmt!(Debug for SeededRun, |this| "generation from seeds in round {}", this.round);
 
-impl RsaRun {
+impl SeededRun {
     fn new(ceremony: Ceremony, me: NodeId) -> Self {
-        let parties = Vec::from_iter(BTreeSet::from_iter(ceremony.roster.iter().copied()));
+        let mut parties = ceremony.roster.clone();
+        if !ceremony.key.suite().is_ml_dsa() {
+            parties.sort_unstable();
+        }
         let silence = parties.iter().filter(|node| **node != me).map(|node| (*node, 0)).collect();
         Self {
             ceremony,
@@ -106,19 +119,28 @@ impl RsaRun {
     }
 
     /// Begins an attempt. Its first message is sent once [`Participation::Begun`] is durable. `None` if the attempt's
-    /// roster is not 2t-1 nodes that include this one.
+    /// roster is not 2t-1 nodes that include this one. Only an RSA key has a `size`.
     pub(super) fn start(
         ceremony: Ceremony,
-        size: RsaSize,
+        size: Option<RsaSize>,
         me: NodeId,
         rng: &mut impl CryptoRngCore,
     ) -> Option<(Self, Step<Effect>)> {
         let mut run = Self::new(ceremony, me);
         let threshold = run.ceremony.threshold;
         let index = run.parties.iter().position(|node| *node == me)?;
-        let terms = Terms::new(&run.ceremony.digest(), size.bits(), threshold, index)
-            .filter(|_| run.parties.len() == RsaSize::generators(threshold))?;
-        let (party, outgoing) = Party::start(terms, rng);
+        let (party, outgoing) = match size {
+            Some(size) => {
+                let terms = Terms::new(&run.ceremony.digest(), size.bits(), threshold, index)
+                    .filter(|_| run.parties.len() == RsaSize::generators(threshold))?;
+                let (party, outgoing) = Party::start(terms, rng);
+                (Generator::Rsa(party), outgoing)
+            }
+            None => {
+                let (party, outgoing) = ml_dsa_generation::Party::start(&run.ceremony, me, rng)?;
+                (Generator::MlDsa(party), outgoing)
+            }
+        };
         let (sealing, outgoing) = Sealing::begin(run.ceremony.digest(), index.try_into().ok()?, &outgoing, rng);
         run.state = State::Computing(party);
         run.sealing = Some(sealing);
@@ -144,7 +166,7 @@ impl RsaRun {
     }
 
     /// Keeps a peer's first message for this round or the next.
-    pub(super) fn receive(&mut self, from: NodeId, message: RsaMessage) {
+    pub(super) fn receive(&mut self, from: NodeId, message: RoundMessage) {
         let Some(silence) = self.silence.get_mut(&from) else { return };
         *silence = 0;
         if matches!(self.state, State::Computing(_)) && (self.round..=self.round + 1).contains(&message.round) {
@@ -157,7 +179,7 @@ impl RsaRun {
         self.silence.keys().copied().filter(|peer| !self.received.contains_key(&(self.round, *peer)))
     }
 
-    /// Whether all messages of the round have arrived, so that the next [`RsaRun::poll`] computes.
+    /// Whether all messages of the round have arrived, so that the next [`SeededRun::poll`] computes.
     pub(super) fn can_advance(&self) -> bool {
         matches!(self.state, State::Computing(_)) && self.missing().next().is_none()
     }
@@ -213,8 +235,10 @@ impl RsaRun {
             }
             State::Voted(_) | State::Staging(_) | State::Ended(_) | State::Advancing => Vec::new(),
         };
-        let is_silent = |peer: &NodeId| self.silence.get(peer).is_some_and(|polls| *polls >= SILENT_POLLS);
-        awaited.into_iter().filter(|peer| self.polls >= STALLED_POLLS || is_silent(peer)).collect()
+        let Patience { silent_polls, stalled_polls } =
+            if self.ceremony.key.suite().is_ml_dsa() { ML_DSA_PATIENCE } else { RSA_PATIENCE };
+        let is_silent = |peer: &NodeId| self.silence.get(peer).is_some_and(|polls| *polls >= silent_polls);
+        awaited.into_iter().filter(|peer| self.polls >= stalled_polls || is_silent(peer)).collect()
     }
 
     fn advance(&mut self, host: &impl Host, rng: &mut impl CryptoRngCore) -> Step<Effect> {
@@ -223,7 +247,7 @@ impl RsaRun {
             true => Some(self.sent.get(&self.round)?.to(index)),
             false => Some(self.received.get(&(self.round, *node))?.expose()),
         });
-        let next = finish_round(party, &mut self.sealing, &Vec::from_iter(messages), rng);
+        let next = finish_round(party, &self.ceremony, &mut self.sealing, &Vec::from_iter(messages), rng);
         self.received.retain(|(round, _), _| *round > self.round);
         self.sent.retain(|round, _| *round == self.round);
         self.round += 1;
@@ -235,13 +259,10 @@ impl RsaRun {
                 self.sent.insert(self.round, outgoing);
                 Step::default().effects(self.messages_from(self.round))
             }
-            Ok(Next::Done(generated)) => match rsa::generated(&self.ceremony, &generated) {
-                Ok(core) => {
-                    self.state = State::Staging(Box::new(core.clone()));
-                    Step::default().effect(Effect::Stage { core, secret: generated.share })
-                }
-                Err(error) => self.abort(error.into(), host),
-            },
+            Ok(Next::Done(core, secret)) => {
+                self.state = State::Staging(Box::new(core.clone()));
+                Step::default().effect(Effect::Stage { core, secret })
+            }
             Err(fault) => self.abort(fault, host),
         }
     }
@@ -278,7 +299,7 @@ impl RsaRun {
             Fault::WrongReveal(party) => FaultReport::new(FaultKind::BadShare, node(party)),
             _ => FaultReport::new(FaultKind::WrongResult, []),
         };
-        self.end(report, host).effect(self.event(Event::Failed("generate an RSA key", fault.to_string())))
+        self.end(report, host).effect(self.event(Event::Failed(task(&self.ceremony), fault.to_string())))
     }
 
     /// Wipes all secrets and reports a fault.
@@ -295,8 +316,8 @@ impl RsaRun {
     /// The effects that show every peer that this node is alive. They belong to no round.
     pub(super) fn signs_of_life(&self) -> Vec<Effect> {
         let attempt = self.ceremony.digest();
-        let empty = || RsaMessage { attempt, round: u32::MAX, payload: SecretBytes::new(Zeroizing::default()) };
-        self.silence.keys().map(|peer| send(*peer, RSA_CALL, &empty())).collect()
+        let empty = || RoundMessage { attempt, round: u32::MAX, payload: SecretBytes::new(Zeroizing::default()) };
+        self.silence.keys().map(|peer| send(*peer, ROUND_CALL, &empty())).collect()
     }
 
     /// The effects that send the stored messages of `first_round` and later to every peer.
@@ -306,7 +327,7 @@ impl RsaRun {
         for (&round, outgoing) in self.sent.range(first_round..) {
             for (index, peer) in self.parties.iter().enumerate().filter(|(_, node)| **node != self.me) {
                 let payload = SecretBytes::new(Zeroizing::new(outgoing.to(index).to_vec()));
-                effects.push(send(*peer, RSA_CALL, &RsaMessage { attempt, round, payload }));
+                effects.push(send(*peer, ROUND_CALL, &RoundMessage { attempt, round, payload }));
             }
         }
         effects
@@ -322,25 +343,26 @@ impl RsaRun {
     }
 }
 
-/// Advances a party. While the seeds are being agreed, its messages carry the one-time keys, and are then sealed.
+/// What an attempt does, for the log of a failure.
+pub(super) fn task(ceremony: &Ceremony) -> &'static str {
+    if ceremony.key.suite().is_ml_dsa() { "generate an ML-DSA key" } else { "generate an RSA key" }
+}
+
+/// Advances a party. Its first messages carry the one-time keys, to which its only private ones are sealed.
 fn finish_round(
-    party: Box<Party>,
+    party: Generator,
+    ceremony: &Ceremony,
     sealing: &mut Option<Sealing>,
     messages: &[&[u8]],
     rng: &mut impl CryptoRngCore,
 ) -> Result<Next, Fault> {
-    let Some(mut keys) = sealing.take() else { return party.advance(messages) };
-    let next = match party.round() {
-        Round::Commit => party.advance(&keys.take_keys(messages)?)?,
-        Round::Reveal => {
-            let opened = keys.open(messages)?;
-            return party.advance(&Vec::from_iter(opened.iter().map(|message| message.as_slice())));
-        }
-        _ => match party.advance(messages)? {
-            Next::Round(party, secret @ Outgoing::Private(_)) => Next::Round(party, keys.seal(&secret, rng)?),
-            next => next,
-        },
-    };
-    *sealing = Some(keys);
-    Ok(next)
+    if let Some(keys) = sealing.take_if(|keys| keys.has_sealed()) {
+        let opened = keys.open(messages)?;
+        return party.advance(ceremony, &Vec::from_iter(opened.iter().map(|message| message.as_slice())));
+    }
+    let Some(keys) = sealing else { return party.advance(ceremony, messages) };
+    Ok(match party.advance(ceremony, &keys.take_keys(messages)?)? {
+        Next::Round(party, secret @ Outgoing::Private(_)) => Next::Round(party, keys.seal(&secret, rng)?),
+        next => next,
+    })
 }

@@ -10,8 +10,8 @@ use crate::base::id::Digest;
 use crate::base::identity::tagged_hash;
 use crate::base::wire::{Reader, Wire as _, joined};
 use crate::sharing::escrow::envelope::{OpeningKey, SealingKey};
+use crate::sharing::replicated::Outgoing;
 use crate::sharing::rsa_generation::Fault;
-use crate::sharing::rsa_generation::party::Outgoing;
 
 /// One party's one-time key, and the public keys of all parties once it has them.
 pub(super) struct Sealing {
@@ -19,6 +19,7 @@ pub(super) struct Sealing {
     me: u8,
     own: OpeningKey,
     keys: Vec<SealingKey>,
+    has_sealed: bool,
 }
 
 impl Sealing {
@@ -28,11 +29,15 @@ impl Sealing {
         rng.fill_bytes(seed.as_mut_slice());
         let own = OpeningKey::from_seed(&seed);
         let message = [joined!(own.public()).as_slice(), first.to(me.into())].concat();
-        (Self { attempt, me, own, keys: Vec::new() }, Outgoing::Broadcast(message))
+        (Self { attempt, me, own, keys: Vec::new(), has_sealed: false }, Outgoing::Broadcast(message))
     }
 
-    /// Takes each party's public key from its first message, and returns the rest of the messages.
+    /// Takes each party's public key from its first message, and returns the rest of the messages. Later messages
+    /// are returned whole.
     pub(super) fn take_keys<'a>(&mut self, messages: &[&'a [u8]]) -> Result<Vec<&'a [u8]>, Fault> {
+        if !self.keys.is_empty() {
+            return Ok(messages.to_vec());
+        }
         let mut rests = Vec::new();
         for (party, message) in (0..).zip(messages) {
             let key = SealingKey::take(&mut Reader::new(message)).map_err(|_| Fault::Malformed(party))?;
@@ -43,13 +48,19 @@ impl Sealing {
     }
 
     /// Seals each party's message to its key.
-    pub(super) fn seal(&self, secret: &Outgoing, rng: &mut impl CryptoRngCore) -> Result<Outgoing, Fault> {
+    pub(super) fn seal(&mut self, secret: &Outgoing, rng: &mut impl CryptoRngCore) -> Result<Outgoing, Fault> {
         let mut sealed = Vec::new();
         for (to, key) in (0..).zip(&self.keys) {
             let bytes = key.seal_bytes(&self.binding(self.me, to), secret.to(to.into()), rng);
             sealed.push(bytes.ok_or(Fault::Malformed(to))?.into());
         }
+        self.has_sealed = true;
         Ok(Outgoing::Private(sealed))
+    }
+
+    /// Whether the round that is awaited has sealed messages.
+    pub(super) const fn has_sealed(&self) -> bool {
+        self.has_sealed
     }
 
     /// Opens each party's message, and wipes the one-time key.

@@ -91,7 +91,7 @@ impl Run {
         for effect in effects {
             match effect {
                 Effect::Send { to, call } => {
-                    let Ok(PeerCall::RsaGeneration(message)) = decode(call.expose()) else { unreachable!() };
+                    let Ok(PeerCall::GenerationRound(message)) = decode(call.expose()) else { unreachable!() };
                     let address = Address { round: message.round, from: me, to: to.get() };
                     let payload = message.payload.expose();
                     assert!(self.sent.entry(address).or_insert(payload.to_vec()) == payload, "{address:?} changed");
@@ -110,8 +110,9 @@ impl Run {
     }
 
     fn deliver(&mut self, Address { round, from, to }: Address, payload: Vec<u8>) {
-        let message = RsaMessage { attempt: self.ceremony.digest(), round, payload: SecretBytes::new(payload.into()) };
-        self.handle(to, Input::Message(Message::rsa(node(from), message).unwrap()));
+        let message =
+            RoundMessage { attempt: self.ceremony.digest(), round, payload: SecretBytes::new(payload.into()) };
+        self.handle(to, Input::Message(Message::round(node(from), message).unwrap()));
     }
 
     /// Lets every node poll once, and delivers what `network` makes of the messages.
@@ -199,7 +200,7 @@ fn a_silent_node_is_named_and_one_that_waits_for_it_is_not() {
     let mut run = Run::new().in_round(FIRST_BATCH);
     let last = Address { round: FIRST_BATCH, from: 3, to: 1 };
     run.deliver(last, run.sent[&last].clone());
-    run.polls(SILENT_POLLS - 1, |address| address.from != 3);
+    run.polls(RSA_PATIENCE.silent_polls - 1, |address| address.from != 3);
     assert_eq!(run.reports, [].into());
     assert!(run.sent.contains_key(&Address { round: FIRST_BATCH + 1, from: 1, to: 2 }));
     run.polls(2 * REPEAT_POLLS, |address| address.from != 3);
@@ -212,7 +213,7 @@ fn a_node_that_only_repeats_old_messages_is_named_later() {
     let mut run = Run::new().in_round(REVEAL);
     let arrives = |address: &Address| address.from != 3 || address.round < REVEAL;
     let old = |to| Address { round: 0, from: 3, to };
-    for poll in 1..=STALLED_POLLS {
+    for poll in 1..=RSA_PATIENCE.stalled_polls {
         assert_eq!(run.reports, [].into(), "poll {poll}");
         [1, 2].into_iter().for_each(|to| run.deliver(old(to), Vec::new()));
         run.polls(1, arrives);
@@ -270,11 +271,11 @@ fn a_node_that_computes_for_long_is_not_named_while_it_shows_signs_of_life() {
     let mut run = Run::new().in_round(REVEAL);
     let arrives = |address: &Address| address.from != 3;
     for _ in 0..4 {
-        run.polls(SILENT_POLLS / 2, arrives);
+        run.polls(RSA_PATIENCE.silent_polls / 2, arrives);
         for effect in run.nodes[&3].1.signs_of_life() {
             let Effect::Send { to, call } = effect else { unreachable!() };
-            let Ok(PeerCall::RsaGeneration(message)) = decode(call.expose()) else { unreachable!() };
-            run.handle(to.get(), Input::Message(Message::rsa(node(3), message).unwrap()));
+            let Ok(PeerCall::GenerationRound(message)) = decode(call.expose()) else { unreachable!() };
+            run.handle(to.get(), Input::Message(Message::round(node(3), message).unwrap()));
         }
     }
     assert_eq!(run.reports, [].into());
