@@ -12,6 +12,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 SERVERS=(vault=2.0.1 etcd=3.4.16 kubernetes-server=1.34.3 kubernetes-client=1.34.3 kubernetes-helm=4.2.0)
 COSIGN=cosign=3.0.4
 SOPS=go-sops=3.13.1
+# Debian's has no ML-DSA.
+OPENSSL=openssl=3.6.5
 TERRAFORM=(terraform=1.15.5 terraform-provider-aws=6.46.0 terraform-provider-vault=5.9.0)
 POD_NETWORK=(cni-plugins=1.3.0 coredns=1.8.4)
 # Its source distribution has the test vectors of BIP-340.
@@ -50,6 +52,7 @@ install_btclib() { from_source btclib "$BTCLIB"; }
 install_servers() { from_conda servers "${SERVERS[@]}"; }
 install_cosign() { from_conda cosign "$COSIGN"; }
 install_sops() { from_conda sops "$SOPS"; }
+install_openssl() { from_conda openssl "$OPENSSL"; }
 install_terraform() { from_conda terraform "${TERRAFORM[@]}"; }
 install_pod_network() { from_conda pod_network "${POD_NETWORK[@]}"; }
 
@@ -76,6 +79,7 @@ provide btclib "$BTCLIB" || true
 provide servers "${SERVERS[*]}" || true
 provide cosign "$COSIGN" || true
 provide sops "$SOPS" || true
+provide openssl "$OPENSSL" || true
 
 selection=(-m 'not long')
 case ${1:-} in

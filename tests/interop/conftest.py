@@ -18,7 +18,7 @@ from harness import Agent, Argument, Cluster, Process, run
 
 # Where scripts/interop.sh installs everything, the virtual environment included.
 TOOLS = Path(sys.prefix).parent
-TOOL_PARTS = ("venv", "servers", "cosign", "sops", "terraform", "pkilint")
+TOOL_PARTS = ("venv", "openssl", "servers", "cosign", "sops", "terraform", "pkilint")
 # These start first, so that no worker ends long after the others.
 SLOWEST_GROUPS = ("suites", "engines", "test_pki_issuers", "test_sealing", "test_kube_apiserver", "test_hvac_suite")
 # Settings that would send a client elsewhere, or give it the developer's credentials.

@@ -64,6 +64,7 @@ page_tests! {
     engines: "docs/engines.md",
     import: "docs/import.md",
     logins: "docs/logins.md",
+    ml_dsa: "docs/ml-dsa.md",
     payloads: "docs/payloads.md",
     post_quantum: "docs/post-quantum.md",
     seats: "docs/seats.md",

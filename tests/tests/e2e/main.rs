@@ -35,6 +35,7 @@ mod load;
 mod longevity;
 mod membership;
 mod mistakes;
+mod ml_dsa;
 mod monitor;
 mod network;
 mod one_node;
