@@ -87,7 +87,7 @@ lint: setup ## formatting and clippy
 	@cargo clippy $(DEVELOPMENT) --all-targets -- -D warnings
 
 bench: setup ## measure clusters on loopback; BENCH_PROFILE=dist optimises as the packages are
-	@$(if $(filter dist,$(BENCH_PROFILE)),ROCKSDB_COMPILE=1) cargo build --profile $(BENCH_PROFILE) $(SHIPPED) -p symbolon-tests -p symbolon-dkls
+	@$(if $(filter dist,$(BENCH_PROFILE)),ROCKSDB_COMPILE=1) cargo build --profile $(BENCH_PROFILE) $(SHIPPED) -p symbolon-tests -p symbolon-dkls -p symbolon-mithril
 	@scripts/interop.sh --install
 	@SYMBOLON_BIN=$(CURDIR)/target/$(BENCH_PROFILE) scripts/bench/all.sh
 
