@@ -195,10 +195,6 @@ scenarios! {
     Rsa("rsa") => suites::play_rsa(None);
     /// An RSA key is backed up, and restored into a cluster that crashes halfway.
     RsaRestore("rsa-restore") => restore::play_rsa();
-    /// An ML-DSA key signs through the faults of `suites`, is healed, and reaches its cap on attempts.
-    MlDsa("ml-dsa") => suites::play_ml_dsa(None);
-    /// Injected fault: the disks of ML-DSA signers acknowledge a sync before they flush.
-    EarlyMlDsaSync("early-ml-dsa-sync") => suites::play_ml_dsa(Some(suites::Bug::EarlySync)), fails with USAGE_FIRST;
     /// Injected fault: the disks of RSA signers acknowledge a sync before they flush.
     EarlyRsaSync("early-rsa-sync") => suites::play_rsa(Some(suites::Bug::EarlySync)), fails with USAGE_FIRST;
     /// Injected fault: the disks of multiparty signers acknowledge a sync before they flush.
@@ -256,6 +252,10 @@ scenarios! {
     Seats("seats") => seats::play(None);
     /// Planted bug: a machine that has had a seat is enrolled again, so the cluster takes it for a new one.
     ForgetsSeats("forgets-seats") => seats::play(Some(Bug::ForgetsSeats)), fails with checks::ONE_SEAT;
+    /// An ML-DSA key signs through the faults of `suites`, is healed, and reaches its cap on attempts.
+    MlDsa("ml-dsa") => suites::play_ml_dsa(None);
+    /// Injected fault: the disks of ML-DSA signers acknowledge a sync before they flush.
+    EarlyMlDsaSync("early-ml-dsa-sync") => suites::play_ml_dsa(Some(suites::Bug::EarlySync)), fails with USAGE_FIRST;
 }
 
 impl Scenario {

@@ -180,11 +180,11 @@ impl Moving<'_> {
 
     fn check(&mut self) -> Result<(), String> {
         let cluster = &self.world.cluster;
-        let members = cluster.members();
-        for node in &members {
-            // With the bug, the last two members are one machine.
-            let is_alias = self.world.library().has(Bug::ForgetsSeats) && members.last() == Some(node);
-            let machine = if is_alias { members.iter().rev().nth(1).unwrap_or(node) } else { node };
+        let roster = self.roster()?;
+        for node in &cluster.members() {
+            // With the bug, the first two holders are one machine.
+            let is_alias = self.world.library().has(Bug::ForgetsSeats) && roster.get(1) == Some(node);
+            let machine = roster.first().filter(|_| is_alias).unwrap_or(node);
             let seen = self.seen.entry(*machine).or_default();
             seen.extend(cluster.prf_keys_on(*node, &self.key)?);
             if ![0, KEYS_OF_A_SEAT].contains(&seen.len()) {
