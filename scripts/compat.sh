@@ -288,6 +288,16 @@ imported_key() {
   sign_and_verify imported
 }
 
+# The released client lists its keys beside an ML-DSA key, and says why it cannot use that.
+ml_dsa_key() {
+  "$NEW/symbolon" cluster settings --enable ml-dsa
+  "$NEW/symbolon" key create lattice --suite ml-dsa-44
+  symbolon key list >/dev/null
+  symbolon status >/dev/null
+  if symbolon sign lattice "$SYMBOLON_GENESIS" 2>refusal; then fail "the released client signs with an ML-DSA key"; fi
+  grep -q 'install a newer release' refusal || fail "$(<refusal)"
+}
+
 # The released agent would not enforce policies, so it refuses delegated tokens even with their owner's identity and token file.
 delegated_tokens() {
   local file role_id secret_id call=(POST transit/encrypt/delegated '{"plaintext":"aGk="}')
@@ -390,6 +400,7 @@ rolling_upgrade() (
   ((released != 3)) || delegated_tokens >/dev/null
   ((released != 3)) || several_issuers >/dev/null
   imported_key
+  ml_dsa_key
   degraded_key
 )
 

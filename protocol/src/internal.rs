@@ -14,8 +14,10 @@ pub use crate::model::suite::spec::{
 pub use crate::state::access::removals::removed as removed_client;
 pub use crate::state::access::suspensions::SUSPENDED;
 pub use crate::state::backup::restore::gap::{SHORTEST_GAP, is_beyond_gap, lacks_ml_dsa_keys};
+pub use crate::state::cluster::settings::NEEDS_SETTING;
 pub use crate::state::cluster::settings::enabled as enabled_settings;
 pub use crate::state::handler::Query;
+pub use crate::state::keys::obstacles::RotationObstacle;
 pub use crate::state::keys::post_quantum::exposed_to as prf_key_exposed_to;
 pub use crate::state::rules::{is_known_at, knows_extensions_at};
 
@@ -78,7 +80,7 @@ pub mod envelope {
 pub mod seats {
     pub use crate::model::seats::{HAS_THRESHOLD, TooFewSeats, WHOLE_ROSTER, needs_whole_roster};
     pub use crate::sharing::escrow::dealing::dealers_needed;
-    pub use crate::state::keys::post_quantum::{can_keep_seats, gives_seats};
+    pub use crate::state::keys::post_quantum::gives_seats;
     pub use crate::state::shares::redistributions::min_holders;
     pub use crate::state::shares::seats::SeatHistory;
     pub use crate::state::view::margins::{WriteMargin, WriteMargins};
@@ -86,7 +88,7 @@ pub mod seats {
 
 /// Threshold ML-DSA.
 pub mod ml_dsa {
-    pub use symbolon_mithril::{Level, Shape};
+    pub use symbolon_mithril::{Level, Mu, MuHasher, Shape};
 
     pub use crate::model::suite::ml_dsa::{MU_BYTES, check_shape};
     pub use crate::schemes::multiparty::mithril::{

@@ -28,6 +28,8 @@ use crate::trust::bad;
 const TRIES: u32 = 4;
 /// Lets a refresh finish, or a lagging node catch up.
 const RETRY_DELAY: Duration = Duration::from_millis(300);
+/// The most versions for which a backup says how many dealings they lack.
+const EXPLAINED: usize = 5;
 
 /// How a backup is collected.
 #[derive(Debug, Clone, Default)]
@@ -132,6 +134,23 @@ impl<S: FileState> Attestable for FileSnapshot<S> {
     }
 }
 
+/// Says how many dealings a version has, and how many it needs.
+fn shortfall(part: &Part) -> String {
+    let core = &part.certificate.core;
+    let rule = match dealers_needed(core) {
+        needed if needed == core.holders.len() && needed > core.threshold.get() => {
+            format!("it has seats, so all {needed} must")
+        }
+        needed => format!("{needed} must"),
+    };
+    format!(
+        "version {} of key `{}` was dealt by {} of its holders, and {rule}",
+        core.version,
+        core.name,
+        part.dealings.len()
+    )
+}
+
 /// # Creating backups
 impl Client {
     /// Creates a backup: the holders reshare every included key to the custodians, and no share is readable in transit.
@@ -205,8 +224,13 @@ impl Client {
             collection.failed.iter().map(|(node, why)| format!("{}: {why}", self.node_name(*node))).collect();
         let mut parts = Vec::new();
         let mut omitted = BTreeSet::new();
+        let mut incomplete = Vec::new();
         for (id, part) in std::mem::take(&mut collection.parts) {
-            match part.filter(|part| collection.is_complete(part)) {
+            match part {
+                Some(part) if !collection.is_complete(&part) => {
+                    incomplete.push(part);
+                    omitted.insert(id);
+                }
                 Some(part) if part.is_spoiled(&custody) => {
                     failures.push(format!("key `{}`: {}", part.certificate.core.name, super::SPOILED));
                     omitted.insert(id);
@@ -215,6 +239,7 @@ impl Client {
                 None => drop(omitted.insert(id)),
             }
         }
+        failures.extend(incomplete.iter().take(EXPLAINED).map(shortfall));
         if parts.is_empty() || omitted.len() > OMITTED {
             let causes: String = failures.iter().map(|failure| format!("; {failure}")).collect();
             let message = format!("too few holders dealt {} key versions{causes}", omitted.len());

@@ -9,7 +9,7 @@ use symbolon_files::secret::{Missing, show_path};
 use symbolon_protocol::certainty::Certainty;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::{Digest, Name, RequestId};
-use symbolon_protocol::internal::{RequiredVersion, SUSPENDED};
+use symbolon_protocol::internal::{NEEDS_SETTING, RequiredVersion, SUSPENDED};
 
 /// The detail of an error that names what waits for approvals.
 pub(crate) const PROPOSAL: &str = "proposal";
@@ -29,6 +29,7 @@ pub const UNJUSTIFIED: &str = "unjustified";
 const UNKNOWN_HINT: &str =
     "the request may still take effect: check before you repeat it (`symbolon key show`, `client list`, `member list`)";
 const UPGRADE_HINT: &str = "install this release on every node, raise the state version, and repeat the command";
+const SETTING_HINT: &str = "only an administrator changes settings; `symbolon cluster settings` shows them";
 const TOO_FEW_HINT: &str =
     "let this machine reach the other voters, at their own addresses or with --endpoints; see --require-majority";
 const SUSPENDED_HINT: &str = "no role helps a suspended client: an administrator ends the suspension with `symbolon client resume NAME`, \
@@ -113,6 +114,7 @@ impl Error {
             (_, Some(hint)) => hint,
             (Some(Certainty::Committed), None) => COMMITTED_HINT,
             _ if self.needs_upgrade() => UPGRADE_HINT,
+            _ if self.refusal.details.contains_key(NEEDS_SETTING) => SETTING_HINT,
             _ if self.refusal.details.contains_key(UNCONFIRMED) => TOO_FEW_HINT,
             _ => self.code().row().hint,
         }

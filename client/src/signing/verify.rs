@@ -4,6 +4,7 @@ use std::io::{self, Read};
 
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::identity::{PublicKey, Signature};
+use symbolon_protocol::internal::ml_dsa::{Mu, MuHasher};
 use symbolon_protocol::lifecycle::{Event, KeyState, Verdict, decide};
 use symbolon_protocol::state::view::VersionView;
 use symbolon_protocol::suite::{MlDsaContext, TaprootTweak, VerifyingKey};
@@ -102,15 +103,55 @@ pub fn taproot_signer(
     find_signer(key, |internal| tweak.output_key(internal).ok().filter(|output| verifies(output, message, signature)))
 }
 
-/// Like [`any_signer`], for an ML-DSA signature with a context.
-#[must_use]
+/// Like [`any_signer`], for an ML-DSA signature with a context, of a message of any size.
+///
+/// # Errors
+/// The reader's.
 pub fn ml_dsa_signer(
     key: &VerifiedKey,
     context: &MlDsaContext,
-    message: &[u8],
+    message: impl Read,
     signature: &[u8],
-) -> Option<Signer<VerifyingKey>> {
-    find_signer(key, |public_key| context.verifies(public_key, message, signature).then(|| public_key.clone()))
+) -> io::Result<Option<Signer<VerifyingKey>>> {
+    let public_keys = key.view.versions.iter().filter_map(|version| key.verifying_key(version.number));
+    let digests = ml_dsa_digests(public_keys, context, message)?;
+    Ok(find_signer(key, |public_key| {
+        let (_, mu) = digests.iter().find(|(hashed, _)| *hashed == public_key)?;
+        public_key.verifies_digest(mu, signature).then(|| public_key.clone())
+    }))
+}
+
+/// μ of a message of any size under an ML-DSA key, for [`Client::sign_digests`](crate::Client::sign_digests) and
+/// [`verifies_any_digest`]. `None` for a key of another suite.
+///
+/// # Errors
+/// The reader's.
+pub fn ml_dsa_digest(key: &VerifyingKey, context: &MlDsaContext, message: impl Read) -> io::Result<Option<[u8; 64]>> {
+    Ok(ml_dsa_digests([key], context, message)?.pop().map(|(_, mu)| mu))
+}
+
+/// μ under each of the keys that are ML-DSA. The message is read only once, since it may come from a pipe.
+fn ml_dsa_digests<'a>(
+    keys: impl IntoIterator<Item = &'a VerifyingKey>,
+    context: &MlDsaContext,
+    mut message: impl Read,
+) -> io::Result<Vec<(&'a VerifyingKey, Mu)>> {
+    let mut hashers = MuHashers(keys.into_iter().filter_map(|key| Some((key, context.hasher(key)?))).collect());
+    io::copy(&mut message, &mut hashers)?;
+    Ok(hashers.0.into_iter().map(|(key, hasher)| (key, hasher.finish())).collect())
+}
+
+struct MuHashers<'a>(Vec<(&'a VerifyingKey, MuHasher)>);
+
+impl io::Write for MuHashers<'_> {
+    fn write(&mut self, part: &[u8]) -> io::Result<usize> {
+        self.0.iter_mut().for_each(|(_, hasher)| hasher.update(part));
+        Ok(part.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// `verify` is given a version's public key, and returns the key under which the signature is valid.

@@ -248,9 +248,9 @@ conditions! {
         "`symbolon key show KEY` shows its dates and schedules";
     /// A key's version expired within the last day.
     KeyExpired = "key_expired", Degraded, "Condition", "key_dates", KeyExpired "", "run `symbolon key rotate KEY`";
-    /// A key has too many versions to be rotated automatically, or too few holders to generate the next.
+    /// A key cannot be rotated automatically. The message names the cause.
     RotationStopped = "rotation_stopped", Risk, "Condition", "key_dates", ClusterWarning "rotation-stopped",
-        "move to a new key, or rotate by hand with `symbolon key rotate KEY`; give an RSA key 2t-1 holders, and refill empty seats";
+        "take the step that the message names, or rotate by hand with `symbolon key rotate KEY`";
     /// A key cannot be used until it is rotated.
     NeedsRotation = "needs_rotation", Degraded, "Condition", "keys", ClusterWarning "needs-rotation",
         "run `symbolon key rotate KEY`";

@@ -164,7 +164,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> ClientService<C, T, S
                 let own = request.clone();
                 let signing = Box::pin(async move { core.multiparty().coordinate(&own, verified, &messages).await });
                 let signed = run_on(&self.control, signing).await;
-                let signed = signed.and_then(|signed| verifiable.check_signer(&signed.core).map(|()| signed));
+                let signed = signed.and_then(|signed| verifiable.check_extensions(&signed.core).map(|()| signed));
                 let Signatures { signatures, core, holders, attempts } =
                     self.note(&in_flight, "sign", &request, signed)?;
                 self.core.counters().signed(attempts);
@@ -303,7 +303,6 @@ impl Verifiable {
         let suites: &[KeySuite] = match call.state_version {
             _ if !call.all_suites => &[KeySuite::Ed25519],
             ..=2 => &KeySuite::ALL,
-            // `includes` and `check_signer` find that clients before version 5 lack the extension of an ML-DSA key.
             3.. => KeySuite::KNOWN,
         };
         Self { suites, state_version: call.state_version }
@@ -313,10 +312,10 @@ impl Verifiable {
         self.suites.contains(&core.key.suite()) && knows_extensions_at(self.state_version, core)
     }
 
-    /// Refuses a caller that knows the suite of a version but not its certificate. It may remember an earlier version
-    /// of the key, and would take the reply for a forgery.
-    fn check_signer(self, core: &CertificateCore) -> Result<(), Refusal> {
-        if self.includes(core) || !self.suites.contains(&core.key.suite()) {
+    /// Refuses a version whose certificate has an extension that the caller does not know. It would take a signature
+    /// for a forgery.
+    fn check_extensions(self, core: &CertificateCore) -> Result<(), Refusal> {
+        if knows_extensions_at(self.state_version, core) {
             return Ok(());
         }
         let message = format!(
@@ -326,6 +325,12 @@ impl Verifiable {
             core.extension_name()
         );
         Err(Refusal::new(ErrorCode::Unsupported, message))
+    }
+
+    /// Refuses a key whose certificates all have such an extension. Shown none, the caller would blame the nodes.
+    fn check_key(self, key: &KeyView) -> Result<(), Refusal> {
+        let certificates = key.versions.iter().filter_map(|version| version.certificate.as_ref());
+        certificates.map(|certificate| self.check_extensions(&certificate.core)).reduce(Result::or).unwrap_or(Ok(()))
     }
 }
 
@@ -430,7 +435,9 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Environment> Symbolon for ClientSe
         let freshness = freshness_of(request.get_ref())?;
         let (request, _taken) = self.take(request)?;
         let read = Read { request: &request, freshness };
-        let (index, key) = self.note(&in_flight, "show key", &request, self.core.show_key(read, timeout).await)?;
+        let shown = self.core.show_key(read, timeout).await;
+        let shown = shown.and_then(|(index, key)| verifiable.check_key(&key).map(|()| (index, key)));
+        let (index, key) = self.note(&in_flight, "show key", &request, shown)?;
         let activations = self.prove_keys(std::slice::from_ref(&key)).await?;
         Ok(Response::new(KeyReply {
             index,

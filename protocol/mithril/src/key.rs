@@ -1,6 +1,7 @@
 //! Public keys: how they follow from the pieces, and the verification of signatures.
 
 use ml_dsa::{MlDsa44, MlDsa65, MlDsa87, MlDsaParams, Signature, VerifyingKey};
+use shake::{ExtendableOutput as _, Shake256, Update as _};
 use zeroize::Zeroizing;
 
 use crate::encoding::{self, DROPPED_BITS, RESIDUE_BITS};
@@ -98,11 +99,35 @@ impl PublicKey {
     }
 }
 
-/// μ for pure ML-DSA. `None` if the context has more than 255 bytes.
+/// Computes μ for pure ML-DSA, from a message that may come in parts.
+pub struct MuHasher(Shake256);
+
+impl MuHasher {
+    /// Begins a message. `None` if the context has more than 255 bytes.
+    #[must_use]
+    pub fn new(public_key: &[u8], context: &[u8]) -> Option<Self> {
+        let key_hash: [u8; 64] = read(&mut shake256(&[public_key]));
+        Some(Self(Shake256::default().chain(key_hash).chain([0, context.len().try_into().ok()?]).chain(context)))
+    }
+
+    /// Adds the next part of the message.
+    pub fn update(&mut self, part: &[u8]) {
+        self.0.update(part);
+    }
+
+    /// Ends the message.
+    #[must_use]
+    pub fn finish(self) -> Mu {
+        read(&mut self.0.finalize_xof())
+    }
+}
+
+/// μ of a whole message. `None` if the context has more than 255 bytes.
 #[must_use]
 pub fn message_representative(public_key: &[u8], context: &[u8], message: &[u8]) -> Option<Mu> {
-    let key_hash: [u8; 64] = read(&mut shake256(&[public_key]));
-    Some(read(&mut shake256(&[&key_hash, &[0, context.len().try_into().ok()?], context, message])))
+    let mut hasher = MuHasher::new(public_key, context)?;
+    hasher.update(message);
+    Some(hasher.finish())
 }
 
 /// Whether a signature is valid, according to the `ml-dsa` crate.

@@ -22,7 +22,7 @@ mod signing;
 #[expect(clippy::unwrap_used, clippy::indexing_slicing, clippy::float_arithmetic, reason = "tests")]
 mod tests;
 
-pub use self::key::{Mu, PublicKey, PublicMatrix, Seed, message_representative, verifies};
+pub use self::key::{Mu, MuHasher, PublicKey, PublicMatrix, Seed, message_representative, verifies};
 pub use self::parameters::{Level, Shape};
 pub use self::signing::{Committed, Malformed, Responded, Signer};
 

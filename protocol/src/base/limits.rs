@@ -430,9 +430,12 @@ pub const LAG_WARN_ENTRIES: u64 = 256;
 /// Failure threshold for the lag behind the leader, entries.
 pub const LAG_FAIL_ENTRIES: u64 = 4_096;
 
-// A request body with the most messages still fits: 36 bytes each, plus at most 1.5 KiB of fixed fields and attributes.
-const _: () = assert!(MESSAGES_PER_REQUEST * 36 + 1536 < REQUEST_BODY_BYTES);
-const _: () = assert!(CONTEXT * 2 * (4 + TAG_BYTES) + 256 < 1536 && POLICY_BYTES + 256 < REQUEST_BODY_BYTES);
+/// The encoded attributes of one request, bytes. One of them may be an ML-DSA context of 255 bytes, in hexadecimal.
+const CONTEXT_BYTES: usize = CONTEXT * 2 * (4 + TAG_BYTES) - TAG_BYTES + 2 * 255;
+
+// A request body with the most messages still fits: 36 bytes each, its attributes, and 256 bytes of fixed fields.
+const _: () = assert!(MESSAGES_PER_REQUEST * 36 + CONTEXT_BYTES + 256 < REQUEST_BODY_BYTES);
+const _: () = assert!(POLICY_BYTES + 256 < REQUEST_BODY_BYTES);
 const _: () =
     assert!(SECRET_BYTES + 2048 + PATH_BYTES < SECRET_REQUEST_BYTES && SECRET_REQUEST_BYTES + 1024 < ENTRY_BYTES);
 const _: () = assert!(ACCESS_PIECE_BYTES + ACCESS_PIECES * 32 + 2048 < SECRET_REQUEST_BYTES);

@@ -186,6 +186,9 @@ def test_googles_client_signs(agent, name, monkeypatch, algorithm, connect):
     public.verify(client.asymmetric_sign({"name": version, **signed}).signature, MESSAGE)
     with gcp_client.refused("INVALID_ARGUMENT", "digest"):
         client.asymmetric_sign({"name": version, "digest": {"sha512": bytes(64)}})
+    if not algorithm.endswith("MU"):
+        with gcp_client.refused("INVALID_ARGUMENT", "_EXTERNAL_MU"):
+            client.asymmetric_sign({"name": version, "digest": {"external_mu": mu_of(public)}})
 
 
 def test_a_pki_mount_issues_signs_and_revokes(agent, openssl, name, tmp_path):

@@ -5,12 +5,16 @@ use std::fs;
 
 use aws_lc_rs::signature::{ML_DSA_44, ML_DSA_65, ML_DSA_87, UnparsedPublicKey};
 use serde_json::{Value, json};
+use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::NodeId;
-use symbolon_tests::{Cluster, PATIENCE, Shell, hurt, memory, stopped, wait_until, workspace};
+use symbolon_protocol::request::{Action, SignedRequest};
+use symbolon_protocol::suite::MlDsaContext;
+use symbolon_tests::{Cluster, PATIENCE, Raw, Shell, body, hurt, memory, sign_body, stopped, wait_until, workspace};
 
 use crate::backup::{deal, deal_directory, successor, with_custodians};
 use crate::backup_service::{ONCE, restore};
 use crate::membership::{Newcomer, join};
+use crate::rsa_generation::key_id;
 use crate::suites::let_ann_approve;
 
 const ENABLE: &str = "symbolon cluster settings --enable ml-dsa";
@@ -44,7 +48,7 @@ fn a_key_needs_the_setting_and_a_shape_and_is_never_refreshed() {
     let cluster = Cluster::start(3);
     let sh = Shell::new(cluster.cli());
     let make = "symbolon key create k --suite ml-dsa-44";
-    sh.fails(5, "--enable ml-dsa", make);
+    sh.run(make).exits(5).says("--enable ml-dsa").says("only an administrator changes settings");
     sh.ok(r#"symbolon config show >cluster.toml; printf '[keys.filed]\nsuite = "ml-dsa-44"\nbackup = false\n' >>cluster.toml"#);
     sh.fails(2, "the setting `ml-dsa`", "symbolon config plan cluster.toml");
     sh.ok(ENABLE);
@@ -66,9 +70,98 @@ fn a_key_needs_the_setting_and_a_shape_and_is_never_refreshed() {
     sh.ok(r#"symbolon config show >cluster.toml; printf '[keys.filed]\nsuite = "ml-dsa-44"\nbackup = false\n' >>cluster.toml
         symbolon config apply cluster.toml; symbolon config plan cluster.toml"#);
 
-    sh.ok("symbolon cluster settings --disable ml-dsa");
+    sh.ok("symbolon key policy filed --rotate-every 1y; symbolon cluster settings --disable ml-dsa");
     sh.fails(5, "--enable ml-dsa", "symbolon key rotate k");
+    sh.fails(2, "the setting `ml-dsa` is off", "symbolon key schedule k rotate --at 30d");
+    sh.fails(2, "the setting `ml-dsa` is off", "symbolon key policy k --rotate-every 1y");
+    let stopped = "key `filed`: automatic rotation has stopped: the setting `ml-dsa` is off";
+    wait_until("the cause", PATIENCE, || sh.run("symbolon doctor 2>&1 || true").text().contains(stopped));
     assert_signs(&sh, "k");
+}
+
+#[test]
+fn a_tenant_confines_a_key_and_a_pending_deletion_stops_it() {
+    let cluster = Cluster::start(3);
+    let sh = Shell::new(cluster.cli());
+    sh.ok(&format!(
+        "{ENABLE}; symbolon tenant add acme; symbolon tenant add other
+        for tenant in acme other; do
+          symbolon identity new --file $tenant.id
+          symbolon client add $tenant-app --public-key $tenant.id.pub --tenant $tenant --role key-admin,signer,digest-signer --key '*'
+        done
+        symbolon --identity acme.id key create acme/k --suite ml-dsa-44; echo hello >message"
+    ));
+    let sign = "sign acme/k message --out message.sig";
+    for form in ["", "--prehash"] {
+        sh.run(&format!("symbolon --identity other.id {sign} {form}")).exits(3);
+    }
+    sh.ok(&format!(
+        "symbolon --identity acme.id {sign}; symbolon --identity acme.id key delete acme/k --confirm acme/k"
+    ));
+    for form in ["", "--prehash"] {
+        sh.run(&format!("symbolon --identity acme.id {sign} {form}")).exits(5);
+    }
+    sh.ok("symbolon --identity acme.id key undelete acme/k --resume");
+    sh.ok(&format!("symbolon --identity acme.id {sign}; symbolon verify acme/k message message.sig"));
+}
+
+#[test]
+fn nodes_refuse_an_earlier_release_the_key_and_another_suite_a_context() {
+    let cluster = Cluster::start(3);
+    let sh = Shell::new(cluster.cli());
+    sh.ok(&format!("{ENABLE}; symbolon key create k --suite ml-dsa-44; symbolon key create curve"));
+    let administrator = cluster.administrator();
+    let mut body_with_context = sign_body(cluster.genesis(), &administrator, key_id(&sh, "curve"), b"message");
+    body_with_context.context.insert(MlDsaContext::ATTRIBUTE.to_owned(), "63".to_owned());
+    let request = SignedRequest::sign(&body_with_context, &administrator);
+    let refusal = Raw::connect(cluster.genesis(), &cluster.endpoint(1)).sign(&request, &[b"message"]).unwrap_err();
+    assert!(refusal.message.contains("only an ML-DSA signature has a context"), "{refusal}");
+
+    let show = Action::ShowKey { name: "k".parse().unwrap() };
+    for (state_version, answer) in [(2, Err(ErrorCode::Unsupported)), (4, Err(ErrorCode::Unsupported)), (5, Ok(()))] {
+        let mut client = Raw::connect(cluster.genesis(), &cluster.endpoint(1)).knowing(state_version);
+        wait_until("the answer", PATIENCE, || {
+            let request = SignedRequest::sign(&body(cluster.genesis(), &administrator, show.clone()), &administrator);
+            client.show_key(&request).map(drop).map_err(|refusal| refusal.code) == answer
+        });
+    }
+}
+
+#[test]
+fn a_large_file_is_signed_under_the_version_in_its_digest_and_damaged_files_are_named() {
+    let cluster = Cluster::start(3);
+    let sh = Shell::new(cluster.cli());
+    sh.ok(&format!("{ENABLE}; head -c 3M /dev/urandom >large; echo small >small"));
+    create(&sh, "k", "--suite ml-dsa-44");
+    sh.fails(2, "--prehash", "symbolon sign k large");
+    sh.ok("symbolon sign k large small --prehash --format raw");
+    for file in ["large", "small"] {
+        let [public, message, signature] =
+            ["k.public", file, &format!("{file}.sig")].map(|file| fs::read(sh.path(file)).unwrap());
+        UnparsedPublicKey::new(&ML_DSA_44, public).verify(&message, &signature).unwrap();
+    }
+
+    sh.ok("symbolon sign k - --prehash --ml-dsa-context c --out first.sig <large; head -c 64 /dev/urandom >mu");
+    sh.ok("symbolon key rotate --all --dry-run").says("if key `k` is an X.509 CA: version 1 of `k` stops signing CRLs");
+    sh.ok("symbolon key rotate k; symbolon key export-public k --version 1 --out first.pem");
+    sh.ok("symbolon verify k - first.sig --ml-dsa-context c <large").prints("version 1");
+    sh.ok("symbolon verify k large first.sig --ml-dsa-context c --public-key first.pem");
+    sh.fails(6, "--ml-dsa-context", "symbolon verify k large first.sig");
+    sh.fails(2, "--version", "symbolon sign k mu --digest");
+    sh.run("symbolon sign k mu --digest --version 1").exits(5);
+    sh.run("symbolon sign k large --prehash --version 1").exits(5);
+    sh.fails(2, "μ, and not SHA-2", "sha512sum large | symbolon sign k - --digest --version 2");
+    sh.ok("symbolon sign k large --prehash --out second.sig; symbolon verify k large second.sig").prints("version 2");
+    // The pipe is full until `sign` has read the key, which is then rotated.
+    sh.run("{ cat large; symbolon key rotate k >/dev/null; } | symbolon sign k - --prehash").exits(5);
+
+    sh.fails(6, "ML-DSA 2420", "head -c 2000 large.sig >short.sig; symbolon verify k large short.sig");
+    sh.fails(6, "of ml-dsa-44 have 2420", "head -c 3309 /dev/urandom >other.sig; symbolon verify k large other.sig");
+    sh.fails(
+        2,
+        "key export-public",
+        "sed 3d first.pem >short.pem; symbolon verify k large large.sig --public-key short.pem",
+    );
 }
 
 #[test]
@@ -92,16 +185,17 @@ fn a_context_or_a_digest_is_signed_only_as_asked_and_as_allowed() {
     sh.ok("symbolon audit search --key k -o json").prints(&hex::encode(&longest));
 
     sh.ok("symbolon identity new --file app; symbolon client add app --public-key app.pub --role signer --key k
-        head -c 64 /dev/urandom >mu; symbolon sign k mu --digest --out mu.sig; symbolon verify k mu mu.sig --digest");
-    sh.run("symbolon --identity app sign k mu --digest").exits(3);
+        head -c 64 /dev/urandom >mu; symbolon sign k mu --digest --version 1 --out mu.sig; symbolon verify k mu mu.sig --digest");
+    sh.run("symbolon --identity app sign k mu --digest --version 1").exits(3);
+    sh.run("symbolon --identity app sign k message --prehash").exits(3);
     sh.ok("symbolon identity new --file hasher; symbolon client add hasher --public-key hasher.pub --role digest-signer --key '*'
-        symbolon --identity hasher sign k mu --digest --out - | symbolon verify k mu - --digest");
+        symbolon --identity hasher sign k message --prehash --out - | symbolon verify k message -");
     sh.run("symbolon --identity hasher sign curve message").exits(3);
     sh.fails(2, "μ, and not SHA-2", "sha256sum message | symbolon sign k - --digest");
 
     create(&sh, "tokens", "--suite ml-dsa-44 --payload jws --issuer i --audience a --max-validity 15m --uses 2");
     sh.run("symbolon sign tokens message").exits(3);
-    sh.run("symbolon sign tokens mu --digest").exits(3);
+    sh.run("symbolon sign tokens message --prehash").exits(3);
     sh.ok("symbolon jwt sign tokens --subject s; symbolon jwt sign tokens --subject s");
     sh.fails(5, "limit of 2 uses", "symbolon jwt sign tokens --subject s");
 
@@ -139,6 +233,12 @@ async fn any_three_of_five_strict_nodes_sign_and_each_has_only_its_own_pieces() 
         create(&sh, &format!("k{level}"), &format!("--suite ml-dsa-{level}"));
         assert_signs(&sh, &format!("k{level}"));
     }
+    sh.ok("symbolon key create root --suite ml-dsa-44 --class master").says("shared 2 of 3").says("--threshold 3");
+    sh.ok(r#"symbolon config show >cluster.toml
+        for class in master signing; do printf '[keys.%s]\nsuite = "ml-dsa-44"\nclass = "%s"\nbackup = false\n' $class $class; done >>cluster.toml
+        symbolon config apply cluster.toml; symbolon config plan cluster.toml"#);
+    let holders = |key| first_version(&sh, key)["holders"].as_array().unwrap().len();
+    assert_eq!(["root", "master", "signing"].map(holders), [3, 3, 5]);
     (1..=2).for_each(|node| cluster.stop(node));
     assert_signs(&sh, "k44");
     sh.fails(4, "node1", "symbolon key rotate k44 --allow-degraded --roster node1,node2,node3,node4,node5");
@@ -164,8 +264,36 @@ async fn any_three_of_five_strict_nodes_sign_and_each_has_only_its_own_pieces() 
         assert_eq!((own.len(), all.len()), (6, 10));
         let files = hurt::files(&cluster.node_directory(node).join("store"), "", "");
         assert!(files.into_iter().all(|file| found_in(file).is_empty()), "the store of node {node}");
-        assert!(!has_memory || found_in(sh.path(&node.to_string())).is_subset(&own), "the memory of node {node}");
+        if has_memory {
+            let dump = sh.path(&node.to_string());
+            let memory = fs::read(&dump).unwrap();
+            assert!(memchr::memmem::find(&memory, &core.public_key).is_some(), "the dump of node {node} lacks the key");
+            assert!(found_in(dump).is_subset(&own), "node {node} has another seat's piece in memory");
+            assert!(!has_short_polynomial(&memory), "node {node} has an expanded piece in memory");
+        }
     }
+    let planted = Vec::from_iter((0..256_i32).flat_map(|index| (index % 5 - 2).to_ne_bytes()));
+    assert!(has_short_polynomial(&planted));
+}
+
+/// Whether memory has 256 small coefficients in a row, with many of each sign: those of a piece, a sum of pieces, or its
+/// product with a challenge. A challenge itself has at most 60 that are not zero.
+fn has_short_polynomial(memory: &[u8]) -> bool {
+    const Q: i32 = 8_380_417;
+    let centred = |word: &[u8; 4]| match i32::from_ne_bytes(*word) {
+        residue if (Q / 2..Q).contains(&residue) => residue - Q,
+        value => value,
+    };
+    let is_balanced = |run: &[[u8; 4]]| {
+        let count =
+            |values: [i32; 2]| run.iter().filter(|word| (values[0]..=values[1]).contains(&centred(word))).count();
+        count([-200, -2]).min(count([2, 200])) >= 20 && count([-200, -1]).min(count([1, 200])) >= 64
+    };
+    memory
+        .as_chunks()
+        .0
+        .split(|word| centred(word).unsigned_abs() > 200)
+        .any(|run| run.len() >= 240 && is_balanced(run))
 }
 
 #[test]
@@ -200,7 +328,9 @@ fn a_replacement_takes_the_seat_and_a_lost_one_is_counted() {
     let check = "symbolon report algorithms --check";
     sh.run(check).exits(5).prints("that have lost a seat");
     assert!(is_reported(), "verifiers still trust the first version");
+    sh.ok("symbolon key show k").prints("1 holder; revoke this version");
     sh.ok(&format!("symbolon key revoke k --version 1 --reason lost; {check}"));
+    assert!(!sh.ok("symbolon key show k").text().contains("1 holder;"));
     wait_until("the end of the report", PATIENCE, || !is_reported());
 }
 
@@ -210,7 +340,8 @@ fn a_backup_takes_every_holder_and_no_restore_merges_seats() {
     let sh = with_custodians(&old);
     sh.ok(ENABLE);
     create(&sh, "k", "--suite ml-dsa-65 --backup");
-    sh.fails(4, "too few holders dealt", "symbolon backup create --without node1 --out short.backup");
+    let shortfall = "key `k` was dealt by 4 of its holders, and it has seats, so all 5 must";
+    sh.fails(4, shortfall, "symbolon backup create --without node1 --out short.backup");
     sh.ok("symbolon backup create --out keys.backup");
 
     let (new, sh) = successor(old, &sh, 3);
@@ -224,6 +355,7 @@ fn a_backup_takes_every_holder_and_no_restore_merges_seats() {
     assert_signs(&sh, "k");
     sh.ok("symbolon key show k").prints("whoever gets 3 seats").prints("the disks of the earlier cluster");
     sh.run("symbolon key rotate --all --exposed").prints("--roster and --threshold");
+    sh.fails(2, "not shared 2 of 3 or 3 of 5", "symbolon key schedule k rotate --at 30d");
     sh.ok("symbolon key rotate k --roster node1,node2,node3 --threshold 2");
 }
 

@@ -34,7 +34,7 @@ fn shown(sh: &Shell, key: &str) -> Value {
     sh.ok(&format!("symbolon key show {key} -o json")).json()
 }
 
-fn key_id(sh: &Shell, key: &str) -> KeyId {
+pub(crate) fn key_id(sh: &Shell, key: &str) -> KeyId {
     shown(sh, key)["id"].as_str().unwrap().parse().unwrap()
 }
 

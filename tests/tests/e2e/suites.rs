@@ -154,9 +154,12 @@ fn only_the_holders_of_an_ecdsa_key_set_up_and_nobody_searches_for_primes() {
     });
     sh.ok("for n in {1..8}; do echo $n >$n; done; symbolon sign ecdsa {1..8} --format raw
            for n in {1..8}; do openssl dgst -sha256 -verify ecdsa.pem -signature $n.sig $n; done");
-    sh.fails(2, "--digest", "head -c 2M /dev/urandom >large; symbolon sign ecdsa large");
+    sh.fails(2, "--prehash", "head -c 2M /dev/urandom >large; symbolon sign ecdsa large");
     sh.ok("sha256sum large >digest; symbolon sign ecdsa digest --digest --out large.sig
            symbolon verify ecdsa - large.sig <large; symbolon verify ecdsa digest large.sig --digest --public-key ecdsa.pem");
+    sh.ok("symbolon sign ecdsa large --prehash --format raw --out large.der
+           openssl dgst -sha256 -verify ecdsa.pem -signature large.der large");
+    sh.fails(2, "cannot sign `digest`", "symbolon sign plain /dev/zero --prehash");
     sh.fails(6, "does not verify", "echo >>large; symbolon verify ecdsa large large.sig");
     sh.fails(6, "this large", "symbolon verify plain /dev/zero large.sig");
     sh.fails(2, "signs no digests", "symbolon verify plain digest large.sig --digest");

@@ -10,7 +10,7 @@ use symbolon_protocol::internal::ml_dsa::MU_BYTES;
 
 use super::call::{Call, camel_case, enumerated};
 use super::error::{Result, invalid, precondition};
-use super::properties::{PROTECTION, algorithm, purpose_name, rsa_scheme};
+use super::properties::{EXTERNAL_MU, PROTECTION, algorithm, purpose_name, rsa_scheme, takes_external_mu};
 use super::resources::CryptoKey;
 use crate::backend::{Input, mac};
 use crate::base::fields::{Bytes, URL_SAFE, base64, decode, extend, integer};
@@ -121,6 +121,9 @@ pub(super) async fn sign(call: &Call<'_>, key: &CryptoKey, version: KeyVersion) 
     }
     let scheme = rsa_scheme(&key.key)?;
     let suite = key.key.suite();
+    if is_digest && suite.is_ml_dsa() && !takes_external_mu(&key.key) {
+        return invalid(format!("only an algorithm that ends in {EXTERNAL_MU} signs a `digest`: give `data`"));
+    }
     let (field, length) = match scheme.unwrap_or_default().digest_bytes() {
         _ if suite.is_ml_dsa() => ("externalMu".to_owned(), MU_BYTES),
         length => (format!("sha{}", length * 8), length),

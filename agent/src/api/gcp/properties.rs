@@ -80,6 +80,11 @@ pub(super) fn parse_rsa_algorithm(name: &str) -> Option<(RsaScheme, RsaSize)> {
     all.find(|(scheme, size)| rsa_algorithm(*scheme, size.bits()) == name)
 }
 
+/// Whether a key's algorithm is one of those that end in [`EXTERNAL_MU`].
+pub(super) fn takes_external_mu(key: &Key) -> bool {
+    key.suite().is_ml_dsa() && key.tag(EXTERNAL_MU_TAG).is_some()
+}
+
 pub(super) fn algorithm(key: &Key, version: KeyVersion) -> String {
     match key.purpose() {
         KeyPurpose::Sign if key.suite() == KeySuite::Rsa => {
@@ -90,8 +95,7 @@ pub(super) fn algorithm(key: &Key, version: KeyVersion) -> String {
         }
         KeyPurpose::Sign => {
             let (name, _) = SUITES.into_iter().find(|(_, suite)| *suite == key.suite()).unwrap_or_default();
-            let signs_mu = key.suite().is_ml_dsa() && key.tag(EXTERNAL_MU_TAG).is_some();
-            [name, if signs_mu { EXTERNAL_MU } else { "" }].concat()
+            [name, if takes_external_mu(key) { EXTERNAL_MU } else { "" }].concat()
         }
         KeyPurpose::Derive => format!("HMAC_SHA{}", key.mac_bits()),
         _ => SYMMETRIC.to_owned(),

@@ -1,8 +1,11 @@
 //! What people are told about ML-DSA keys, whose pieces no refresh ever replaces.
 
-use symbolon_client::{Client, KeySuite};
+use symbolon_client::{Client, KeySuite, PlanOptions};
 use symbolon_protocol::id::{NodeId, Threshold};
+use symbolon_protocol::internal::ml_dsa::is_trusted;
 use symbolon_protocol::internal::seats::SeatHistory;
+use symbolon_protocol::request::RosterPlan;
+use symbolon_protocol::state::view::{KeyView, VersionView};
 
 use super::names::{counted, node_names};
 use super::out::Out;
@@ -14,16 +17,27 @@ pub(crate) fn never_refreshed(threshold: Threshold) -> String {
 
 /// For the commands that make a key without `key create`.
 pub(crate) fn advise(out: &Out, suite: KeySuite, threshold: Threshold) {
-    if suite.is_ml_dsa() {
+    if !suite.spec().is_refreshable {
         out.note(&never_refreshed(threshold));
         suite.spec().preview.iter().for_each(|notice| out.note(notice));
     }
 }
 
+/// Says why a new key is shared 2 of 3, if nobody asked for that and the cluster has the nodes for 3 of 5.
+pub(crate) fn note_shape(out: &Out, client: &Client, options: &PlanOptions, plan: &RosterPlan) {
+    let is_open = options.threshold.is_none() && options.holders.is_none() && options.roster.is_empty();
+    if is_open && plan.roster.len() == 3 && client.trust().membership().members.len() >= 5 {
+        out.warn(
+            "the key is shared 2 of 3, since 3 of 5 falls short of the quorum of its class. So two nodes have the key: for \
+             three, give --threshold 3, or another --class if the cluster's rules refuse that",
+        );
+    }
+}
+
 /// The former holders of a version, and what is left of its threshold.
-pub(crate) fn history(client: &Client, history: &SeatHistory, roster: &[NodeId]) -> Vec<String> {
+pub(crate) fn history(client: &Client, history: &SeatHistory, key: &KeyView, version: &VersionView) -> Vec<String> {
     let names = |nodes: &[NodeId]| node_names(client, nodes).join(", ");
-    let former = Vec::from_iter(history.seats.keys().copied().filter(|node| !roster.contains(node)));
+    let former = Vec::from_iter(history.seats.keys().copied().filter(|node| !version.roster.contains(node)));
     let lost = names(&Vec::from_iter(history.lost.iter().copied()));
     let loss = match history.margin() {
         _ if !history.has_lost_seats() => None,
@@ -34,5 +48,10 @@ pub(crate) fn history(client: &Client, history: &SeatHistory, roster: &[NodeId])
         }
     };
     let former = (!former.is_empty()).then(|| format!("formerly held by {}", names(&former)));
-    former.into_iter().chain(loss.map(|loss| format!("{loss}; rotate it"))).collect()
+    let advice = match is_trusted(version.state) {
+        true if key.current == Some(version.number) => "; rotate it",
+        true => "; revoke this version once verifiers have its successor",
+        false => "",
+    };
+    former.into_iter().chain(loss.map(|loss| format!("{loss}{advice}"))).collect()
 }

@@ -68,7 +68,8 @@ pub(crate) async fn weakened_versions(client: &Client, key: &VerifiedKey) -> Res
 }
 
 fn is_in_use(key: &VerifiedKey, number: KeyVersion) -> bool {
-    let matters = |state| key.purpose().maintains(state) || (key.suite().is_ml_dsa() && ml_dsa::is_trusted(state));
+    let matters =
+        |state| key.purpose().maintains(state) || (!key.suite().spec().is_refreshable && ml_dsa::is_trusted(state));
     key.view.version(number).is_some_and(|version| matters(version.state))
 }
 

@@ -54,7 +54,7 @@ pub(crate) fn advise(out: &Out, key: &VerifiedKey, version: KeyVersion, asked: O
     let Some(certified) = key.any_certified(version) else { return };
     let core = &certified.core;
     let holders = core.holders.len();
-    if core.key.suite().is_ml_dsa() {
+    if !core.key.suite().spec().is_refreshable {
         out.note(&super::ml_dsa::never_refreshed(core.threshold));
     } else if core.seats().is_some() {
         warn_if_fragile(out, core);

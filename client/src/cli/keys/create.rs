@@ -24,7 +24,7 @@ use crate::cli::common::names::node_names;
 use crate::cli::common::out::{Done, Stop, usage};
 use crate::cli::common::parse::{self, When, tag_map};
 use crate::cli::common::post_quantum::{check_post_quantum, note_broken_curve};
-use crate::cli::common::{self, keys, seats};
+use crate::cli::common::{self, keys, ml_dsa, seats};
 
 /// Pause between two looks at a key that is being made.
 const LOOK: Duration = Duration::from_millis(250);
@@ -100,6 +100,9 @@ pub(crate) async fn planned(
     let options = PlanOptions { quorum: args.policy.quorum(class_rules.as_ref()), ..args.holders.into() };
     let suite = generated.unwrap_or_default();
     let plan = client.plan_for(&args.name, suite, &options).await?;
+    if suite.is_ml_dsa() {
+        ml_dsa::note_shape(&context.out, &client, &options, &plan);
+    }
     warn_if_fragile(context, &plan);
     let expires_ms = args.expires.map(|when| when.at_ms(now_ms()));
     let policy =

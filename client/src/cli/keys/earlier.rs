@@ -80,6 +80,7 @@ fn advice(key: &VerifiedKey) -> String {
 
 /// A key that may sign revocation lists.
 struct Authority {
+    name: Name,
     earlier: EarlierVersions,
     /// Whether its payload rule or a PKI mount shows that it is a CA's. Nothing records that `x509 root` used a key.
     is_known: bool,
@@ -104,7 +105,7 @@ impl Authority {
             }
             _ => return None,
         };
-        Some(Self { earlier: client.earlier_versions(key).await.ok()?, is_known })
+        Some(Self { name: key.view.name.clone(), earlier: client.earlier_versions(key).await.ok()?, is_known })
     }
 
     /// Most keys without a payload rule are no CA's, so they get only a note.
@@ -112,7 +113,7 @@ impl Authority {
         if self.is_known {
             context.out.warn(text);
         } else {
-            context.out.note(&format!("if this is an X.509 CA: {text}"));
+            context.out.note(&format!("if key `{}` is an X.509 CA: {text}", self.name));
         }
     }
 }
@@ -153,15 +154,16 @@ pub(crate) async fn warn_of_rotated_authority(context: &Context, client: &Client
     }
 }
 
-/// As [`warn_of_rotated_authority`], for a rotation whose new version is still being generated.
-pub(crate) async fn warn_of_queued_rotation(context: &Context, client: &Client, key: &VerifiedKey) {
+/// As [`warn_of_rotated_authority`], for a rotation that is only planned, or whose version is still being generated.
+pub(crate) async fn warn_of_coming_rotation(context: &Context, client: &Client, key: &VerifiedKey) {
     let Some((authority, before)) = Authority::of(client, key).await.zip(key.view.current) else { return };
     match authority.earlier.rule {
         Some(rule) => warn_of_early_expiry(context, key, key.view.policy.grace_ms, rule.duration_ms),
         None => authority.warn(
             context,
             &format!(
-                "version {before} stops signing CRLs once the new version is active; before that, run {}",
+                "version {before} of `{}` stops signing CRLs once the new version is active; before that, run {}",
+                key.view.name,
                 advice(key)
             ),
         ),

@@ -131,7 +131,7 @@ pub(super) async fn migrate(context: &Context, args: Migrate) -> Done {
         args.suite
     ));
     context.out.note(&format!("roles and policies that name `{old}` do not cover `{name}`: grant them again"));
-    if args.suite.is_ml_dsa()
+    if !args.suite.spec().is_refreshable
         && let Some(current) = client.show_key(&name).await?.any_current()
     {
         ml_dsa::advise(&context.out, args.suite, current.core.threshold);

@@ -151,9 +151,9 @@ fn print_key(
             Some(_) => out.line(&format!("  held by {holders}"))?,
             None => out.line(&format!("  any {} of {holders}", version.threshold))?,
         }
-        if key.suite().is_ml_dsa() {
+        if !key.suite().spec().is_refreshable {
             out.line(&format!("  {}", ml_dsa::never_refreshed(version.threshold)))?;
-            let mut lines = history.into_iter().flat_map(|history| ml_dsa::history(client, history, &version.roster));
+            let mut lines = history.into_iter().flat_map(|history| ml_dsa::history(client, history, view, version));
             lines.try_for_each(|line| out.line(&format!("  {line}")))?;
         }
         if let Some(needed) = key.holders_needed(version.number).filter(|_| purpose.maintains(version.state)) {
@@ -235,8 +235,8 @@ fn print_shares(out: &Out, client: &Client, key: &VerifiedKey, version: &Version
     }
     let sets = version.shares.iter().flat_map(|shares| shares.out.iter().map(move |set| (shares, set)));
     for (shares, set) in sets {
-        // The pieces of an ML-DSA key are the same in every epoch, so closing one protects nothing.
-        if (shares.epoch == set.epoch || key.suite().is_ml_dsa()) && version.destroy_ms.is_none() {
+        // Without a refresh, closing an epoch protects nothing.
+        if (shares.epoch == set.epoch || !key.suite().spec().is_refreshable) && version.destroy_ms.is_none() {
             continue;
         }
         let erased: Vec<NodeId> = set.erased.iter().copied().collect();

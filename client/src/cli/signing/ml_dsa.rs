@@ -23,6 +23,11 @@ fn from_hex(text: &str) -> Result<MlDsaContext, String> {
 }
 
 impl ContextOptions {
+    /// The context that is given, or else the empty one.
+    pub(super) fn context(&self) -> MlDsaContext {
+        self.given().cloned().unwrap_or_default()
+    }
+
     pub(super) fn given(&self) -> Option<&MlDsaContext> {
         self.ml_dsa_context.as_ref().or(self.ml_dsa_context_hex.as_ref())
     }

@@ -1,5 +1,6 @@
 //! `symbolon sign` and `verify`, and their options for RSA and ML-DSA.
 
+mod digests;
 mod json;
 mod ml_dsa;
 pub(super) mod rsa;

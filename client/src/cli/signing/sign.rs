@@ -10,16 +10,17 @@ use clap::ValueEnum as _;
 use symbolon_client::format::any::to_sshsig;
 use symbolon_client::format::sshsig::{self, SshsigHasher};
 use symbolon_client::format::{FormatError, SignatureFormat};
+use symbolon_client::verify::ml_dsa_digest;
 use symbolon_client::{Client, Error, KeyClass, Name, Signed, TaprootTweak};
 use symbolon_files::{input, is_stdio};
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::KeyVersion;
-use symbolon_protocol::internal::ml_dsa::MU_BYTES;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::request::MessageDigest;
 use symbolon_protocol::state::view::KeyView;
 use symbolon_protocol::{limits, payload};
 
+use super::digests::{DigestFile, Hashing};
 use super::json;
 use super::ml_dsa::ContextOptions;
 use super::rsa::RsaOptions;
@@ -39,7 +40,7 @@ pub(crate) const NAMESPACE: &str = "file";
 pub(crate) struct Args {
     /// Name of the key; omit it with --tag or --class
     key: PathBuf,
-    /// Files to sign; - for standard input. Files over 1 MiB require the sshsig format or --digest. With several files, each
+    /// Files to sign; - for standard input. Files over 1 MiB require the sshsig format or --prehash. With several files, each
     /// signature is written to FILE.sig
     #[arg(value_name = "FILE", required_unless_present_any = ["tags", "class"], conflicts_with_all = ["tags", "class"])]
     files: Vec<PathBuf>,
@@ -55,10 +56,13 @@ pub(crate) struct Args {
     /// Namespace of an SSH signature, such as file or git [default: file]
     #[arg(long, value_name = "NS")]
     namespace: Option<String>,
-    /// FILE holds a digest, raw or in hexadecimal: of SHA-256, the hash of --rsa-scheme, or for ML-DSA μ. For ECDSA, RSA and
-    /// ML-DSA keys without a payload rule; requires the role digest-signer
+    /// FILE holds a digest, raw or in hexadecimal: of SHA-256, the hash of --rsa-scheme, or for ML-DSA the μ of
+    /// --version. For ECDSA, RSA and ML-DSA keys without a payload rule; requires the role digest-signer
     #[arg(long, conflicts_with = "namespace")]
     digest: bool,
+    /// As --digest, but compute the digest of FILE, which may be of any size. The signature is an ordinary one of FILE
+    #[arg(long, conflicts_with_all = ["digest", "namespace", "taproot"])]
+    prehash: bool,
     /// Sign with this version and no other; an earlier one needs the key's --earlier-versions-sign [default: the active one]
     #[arg(long, value_parser = parse::version)]
     version: Option<KeyVersion>,
@@ -79,9 +83,8 @@ impl Args {
         self.namespace.as_deref().unwrap_or(NAMESPACE)
     }
 
-    /// The length of a digest for ECDSA or RSA.
-    fn digest_bytes(&self) -> usize {
-        self.rsa.rsa_scheme.unwrap_or_default().digest_bytes()
+    const fn signs_digests(&self) -> bool {
+        self.digest || self.prehash
     }
 }
 
@@ -98,7 +101,9 @@ pub(crate) async fn run(context: &Context, mut args: Args) -> Done {
     let out = outputs.optional(args.out.as_deref())?;
     let several = if args.files.len() > 1 { files.as_slice() } else { &[] };
     let several = several.iter().map(|file| Ok((*file, outputs.claim(&beside(file))?))).collect::<Done<Vec<_>>>()?;
-    let messages = files.iter().map(|file| message(&args, file)).collect::<Done<Vec<_>>>()?;
+    // Digests depend on the key, so they are read after it.
+    let plain = if args.signs_digests() { &[] } else { files.as_slice() };
+    let mut messages = plain.iter().map(|file| message(&args, file)).collect::<Done<Vec<_>>>()?;
     let is_hex_digest = |message: &Vec<u8>| hex::decode(message.trim_ascii()).is_ok_and(|bytes| bytes.len() == 32);
     if args.taproot.is_some() && messages.iter().any(is_hex_digest) {
         context.out.warn("the input is signed as text; a transaction needs its signature hash as 32 raw bytes");
@@ -114,19 +119,22 @@ pub(crate) async fn run(context: &Context, mut args: Args) -> Done {
     if let Some(tweak) = args.taproot {
         client = client.with_taproot(tweak);
     }
-    if let Some(context) = args.ml_dsa.given() {
-        client = client.with_ml_dsa_context(context);
-    }
     let suite = client.suite_of(&key).await?;
-    if args.digest && !suite.is_ml_dsa() {
-        files
-            .iter()
-            .zip(&messages)
-            .try_for_each(|(file, digest)| check_digest(file, digest, &[args.digest_bytes()]))?;
-    }
     let payload_type = if args.format == SignatureFormat::Sshsig { "sshsig" } else { payload::RAW };
     suite.check_signs(payload_type)?;
-    let (client, _) = args.rsa.apply(client, suite, payload_type)?;
+    args.ml_dsa.context().check_for(suite, payload_type)?;
+    (client, _) = args.rsa.apply(client, suite, payload_type)?;
+    if !args.signs_digests() {
+        if let Some(context) = args.ml_dsa.given() {
+            client = client.with_ml_dsa_context(context);
+        }
+    } else if suite.is_ml_dsa() {
+        (client, messages) = ml_dsa_digests(client, &args, &key, &files).await?;
+    } else {
+        // Before a large file is read in vain.
+        suite.check_signs(payload::DIGEST)?;
+        messages = files.iter().map(|file| sha2_digest(&args, file)).collect::<Done<_>>()?;
+    }
     if !several.is_empty() {
         return each(context, &client, &args, &key, (&several, messages)).await;
     }
@@ -149,7 +157,11 @@ pub(crate) async fn run(context: &Context, mut args: Args) -> Done {
 }
 
 async fn sign(client: &Client, args: &Args, key: &Name, messages: Vec<Vec<u8>>) -> Result<Signed, Error> {
-    if args.digest { client.sign_digests(key, messages).await } else { client.sign_any_approved(key, messages).await }
+    if args.signs_digests() {
+        client.sign_digests(key, messages).await
+    } else {
+        client.sign_any_approved(key, messages).await
+    }
 }
 
 /// Signs several files, in as few requests as they fit into, and writes each signature beside its file.
@@ -200,7 +212,7 @@ fn check(args: &Args, files: &[PathBuf], bare: bool) -> Done {
     if args.namespace.is_some() && args.format != SignatureFormat::Sshsig {
         return usage("only SSH signatures have a namespace", "add --format sshsig, or leave --namespace out");
     }
-    if args.digest && args.format == SignatureFormat::Sshsig {
+    if args.signs_digests() && args.format == SignatureFormat::Sshsig {
         return usage("an SSH signature cannot be made from a digest", "sign the file itself");
     }
     if files.len() > 1 {
@@ -271,40 +283,51 @@ fn only(found: Vec<(KeyState, Name)>) -> Result<Name, Error> {
 /// What is signed for a file.
 fn message(args: &Args, file: &Path) -> Done<Vec<u8>> {
     match args.format {
-        // The key's suite is not known yet.
-        _ if args.digest => match read_digest(file)? {
-            mu if mu.len() == MU_BYTES => Ok(mu),
-            digest => check_digest(file, &digest, &[args.digest_bytes()]).map(|()| digest),
-        },
         SignatureFormat::Sshsig => hashed(file, args.namespace()),
         SignatureFormat::Base64 | SignatureFormat::Raw => whole(file),
     }
 }
 
-/// A digest, raw or as `sha256sum` prints it.
-pub(super) fn read_digest(file: &Path) -> Done<Vec<u8>> {
-    let bytes = files::read_small(file)?;
-    let text = symbolon_files::text::decode(&bytes).unwrap_or_default();
-    let digits = text.split_whitespace().next().filter(|_| text.trim().lines().count() == 1);
-    Ok(digits.and_then(|digits| hex::decode(digits).ok()).unwrap_or(bytes))
+/// What an ECDSA or RSA key signs for a file, with --digest or --prehash.
+fn sha2_digest(args: &Args, file: &Path) -> Done<Vec<u8>> {
+    let length = [args.rsa.rsa_scheme.unwrap_or_default().digest_bytes()];
+    if args.digest {
+        return DigestFile::read(file)?.sha2(&length);
+    }
+    let digests =
+        Hashing::new(files::open(file)?, &length).finish().map_err(|error| files::unreadable(file, &error))?;
+    Ok(digests.concat())
 }
 
-/// Refuses the digest from a file unless it has one of these lengths.
-pub(super) fn check_digest(file: &Path, digest: &[u8], lengths: &[usize]) -> Done {
-    if lengths.contains(&digest.len()) {
-        return Ok(());
+/// μ for each file, with --digest or --prehash, and a handle that signs only with the version whose public key is in μ.
+/// Any other version would sign it too, and the signature would verify for no file.
+async fn ml_dsa_digests(client: Client, args: &Args, name: &Name, files: &[&PathBuf]) -> Done<(Client, Vec<Vec<u8>>)> {
+    if args.digest {
+        let digests = files.iter().map(|file| DigestFile::read(file)?.mu()).collect::<Done<_>>()?;
+        if args.version.is_none() {
+            let hint = "name that version with --version, or give the file itself with --prehash";
+            return usage("μ is computed from the public key of one version", hint);
+        }
+        return Ok((client, digests));
     }
-    let listed =
-        |factor: usize| Vec::from_iter(lengths.iter().map(|length| (length * factor).to_string())).join(" or ");
-    let hint = format!("give {} bytes, or {} hexadecimal digits", listed(1), listed(2));
-    usage(format!("{} is not a SHA-{} digest", file.display(), listed(8)), &hint)
+    let key = client.show_key(name).await?;
+    let version = args.version.or(key.view.current).unwrap_or(KeyVersion::FIRST);
+    let Some(public_key) = key.verifying_key(version) else {
+        return fail(ErrorCode::NotFound, format!("key `{name}` has no certified version {version}"));
+    };
+    let mut digests = Vec::new();
+    for file in files {
+        let mu = ml_dsa_digest(public_key, &args.ml_dsa.context(), files::open(file)?);
+        digests.extend(mu.map_err(|error| files::unreadable(file, &error))?.map(Vec::from));
+    }
+    Ok((client.with_signing_version(version), digests))
 }
 
 /// The bytes of a file that is signed as it is.
 fn whole(file: &Path) -> Done<Vec<u8>> {
     input::read(file, limits::MESSAGE_BYTES).map_err(|error| match error.kind() {
         std::io::ErrorKind::FileTooLarge => {
-            let hint = "use --format sshsig, or with an ECDSA or RSA key sign the file's SHA-256 with --digest, or with an ML-DSA key its μ";
+            let hint = "add --prehash for an ECDSA, RSA or ML-DSA key, or use --format sshsig";
             Error::new(ErrorCode::TooLarge, format!("{}: {error}", file.display())).with_hint(hint).into()
         }
         _ => files::unreadable(file, &error),

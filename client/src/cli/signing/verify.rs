@@ -1,22 +1,24 @@
 //! `symbolon verify`: the cluster is asked for the certified public keys only; the rest is arithmetic.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use super::ml_dsa::ContextOptions;
-use sha2::digest::DynDigest;
-use sha2::{Sha256, Sha384, Sha512};
+use symbolon_client::format::FormatError;
 use symbolon_client::format::any::{AnySignature, has_ml_dsa_length, parse_any_public, parse_any_signature};
 use symbolon_client::verify::{
-    any_digest_signer, any_signed_bytes, any_signer, ml_dsa_signer, taproot_signer, verifies, verifies_any_digest,
+    any_digest_signer, any_signed_bytes, any_signer, ml_dsa_digest, ml_dsa_signer, taproot_signer, verifies,
+    verifies_any_digest,
 };
 use symbolon_client::{Error, KeySuite, Name, TaprootTweak, VerifiedKey, VerifyingKey};
 use symbolon_files::input;
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::limits;
-use symbolon_protocol::payload;
+use symbolon_protocol::internal::Algorithm;
+use symbolon_protocol::{limits, payload};
 
+use super::digests::{DigestFile, Hashing};
 use super::json;
-use super::sign::{NAMESPACE, check_digest, read_digest};
+use super::ml_dsa::ContextOptions;
+use super::sign::NAMESPACE;
 use crate::cli::common::clients::read_public_key;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::names::versioned;
@@ -26,8 +28,6 @@ use crate::cli::common::{files, keys, parse};
 /// The largest signature file: a hybrid signature of 15 holders, in hexadecimal.
 pub(crate) const SIGNATURE_BYTES: usize = 256 * 1024;
 const SHORTEST_RSA_BYTES: usize = 256;
-/// μ depends on the public key, so the file is kept in memory for every version that may have signed it.
-const ML_DSA_FILE_BYTES: usize = 1 << 30;
 
 type Signer = symbolon_client::verify::Signer<VerifyingKey>;
 
@@ -50,11 +50,22 @@ impl GivenKey {
                 let is_bare = hex::decode(bytes.trim_ascii()).is_ok() && self.suite.is_none();
                 let advice =
                     if is_bare { format!("; it is read as {default} unless --suite is given") } else { String::new() };
-                parse_any_public(bytes, self.suite.unwrap_or(default)).map_err(|error| format!("{error}{advice}"))
+                parse_any_public(bytes, self.suite.unwrap_or(default))
+                    .map_err(|error| format!("{}{advice}", unusable(&error)))
             })
         };
         self.public_key.as_deref().map(read).transpose()
     }
+}
+
+/// Why a public key cannot be used. The library's words for these errors are about Ed25519.
+fn unusable(error: &FormatError) -> String {
+    let what = match error {
+        FormatError::UnknownPublicKey { length } => format!("these {length} bytes are no public key in a known form"),
+        FormatError::NotEd25519 { found } => format!("this is {found}, which is damaged or of no suite of Symbolon"),
+        other => return other.to_string(),
+    };
+    format!("{what}; give a whole file as `symbolon key export-public` writes it, with --suite if it is raw")
 }
 
 #[derive(Debug, clap::Args)]
@@ -93,12 +104,10 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     if let Some(key) = args.given.read_as(if args.taproot.is_some() { KeySuite::Bip340 } else { KeySuite::Ed25519 })? {
         let key = args.taproot.map_or(Ok(key.clone()), |tweak| tweak.output_key(&key))?;
         check_named(&parsed, &key)?;
-        let is_valid = match input.content(&args, key.suite())? {
-            Content::Message(message)
-                if let Some(context) = args.ml_dsa.given().filter(|_| key.suite().is_ml_dsa()) =>
-            {
-                context.verifies(&key, &message, &parsed.bytes)
-            }
+        let is_valid = match input.content(&args, key.suite(), &parsed)? {
+            Content::Unread(file) => ml_dsa_digest(&key, &args.ml_dsa.context(), file)
+                .map_err(|error| files::unreadable(&args.file, &error))?
+                .is_some_and(|mu| verifies_any_digest(&key, &mu, &parsed.bytes)),
             Content::Message(message) => verifies(&key, &message, &parsed.bytes),
             Content::Digests(all) => all.iter().any(|digest| verifies_any_digest(&key, digest, &parsed.bytes)),
         };
@@ -112,13 +121,10 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     if let Some((tweak, current)) = args.taproot.zip(key.any_current()) {
         tweak.output_key(&current.public_key)?;
     }
-    let signer = match (input.content(&args, key.suite())?, args.taproot) {
+    let signer = match (input.content(&args, key.suite(), &parsed)?, args.taproot) {
         (Content::Message(message), Some(tweak)) => taproot_signer(&key, tweak, &message, &parsed.bytes),
-        (Content::Message(message), None)
-            if let Some(context) = args.ml_dsa.given().filter(|_| key.suite().is_ml_dsa()) =>
-        {
-            ml_dsa_signer(&key, context, &message, &parsed.bytes)
-        }
+        (Content::Unread(file), _) => ml_dsa_signer(&key, &args.ml_dsa.context(), file, &parsed.bytes)
+            .map_err(|error| files::unreadable(&args.file, &error))?,
         (Content::Message(message), None) => any_signer(&key, &message, &parsed.bytes),
         (Content::Digests(all), _) => all.iter().find_map(|digest| any_digest_signer(&key, digest, &parsed.bytes)),
     };
@@ -214,6 +220,8 @@ enum Content {
     Message(Vec<u8>),
     /// The message's digest under each hash that may have been used.
     Digests(Vec<Vec<u8>>),
+    /// The file of an ML-DSA signature, whose digest depends on the public key.
+    Unread(File),
 }
 
 enum Input {
@@ -223,22 +231,23 @@ enum Input {
 }
 
 impl Input {
-    fn content(self, args: &Args, suite: KeySuite) -> Done<Content> {
-        args.ml_dsa.given().map_or(Ok(()), |context| context.check_for(suite, payload::RAW))?;
+    fn content(self, args: &Args, suite: KeySuite, parsed: &AnySignature) -> Done<Content> {
+        args.ml_dsa.context().check_for(suite, payload::RAW)?;
+        if let Algorithm::MlDsa(level) = suite.spec().algorithm
+            && parsed.bytes.len() != level.signature_bytes()
+        {
+            let found = parsed.bytes.len();
+            let message =
+                format!("the signature has {found} bytes, and those of {suite} have {}", level.signature_bytes());
+            return fail(ErrorCode::VerificationFailed, message);
+        }
         match self {
             Self::Read(Content::Digests(_)) if !suite.spec().signs_digests => {
                 usage(format!("a key of suite {suite} signs no digests"), "give the signed file, without --digest")
             }
             Self::Read(content) => Ok(content),
-            Self::Large(_) if suite.is_ml_dsa() => {
-                let message =
-                    format!("the signature is not of {suite}, or the file has more than {ML_DSA_FILE_BYTES} bytes");
-                Err(Error::new(ErrorCode::VerificationFailed, message).with_hint("give its μ, with --digest").into())
-            }
-            Self::Large(mut rest) if suite.spec().signs_digests => {
-                std::io::copy(&mut rest, &mut std::io::sink())
-                    .map_err(|error| files::unreadable(&args.file, &error))?;
-                Ok(Content::Digests(rest.hashers.into_iter().map(|hasher| hasher.finalize().into()).collect()))
+            Self::Large(rest) if suite.spec().signs_digests => {
+                Ok(Content::Digests(rest.finish().map_err(|error| files::unreadable(&args.file, &error))?))
             }
             Self::Large(_) => {
                 let message = format!("the file has more than {} bytes", limits::MESSAGE_BYTES);
@@ -255,39 +264,24 @@ fn read_input(args: &Args, parsed: &AnySignature) -> Done<Input> {
     if args.digest && parsed.ssh.is_some() {
         return usage("an SSH signature cannot be verified from a digest", "give the signed file, without --digest");
     }
-    let mut hashers: Vec<Box<dyn DynDigest>> = vec![Box::<Sha256>::default()];
-    if parsed.bytes.len() >= SHORTEST_RSA_BYTES {
-        hashers.extend([Box::<Sha384>::default() as Box<dyn DynDigest>, Box::<Sha512>::default()]);
-    }
+    let is_ml_dsa = parsed.ssh.is_none() && has_ml_dsa_length(&parsed.bytes);
+    let lengths: &[usize] = if parsed.bytes.len() >= SHORTEST_RSA_BYTES { &[32, 48, 64] } else { &[32] };
     if args.digest {
-        let lengths = Vec::from_iter(hashers.iter().map(|hasher| hasher.output_size()));
-        let digest = read_digest(&args.file)?;
-        check_digest(&args.file, &digest, &lengths)?;
+        let given = DigestFile::read(&args.file)?;
+        let digest = if is_ml_dsa { given.mu()? } else { given.sha2(lengths)? };
         return Ok(Input::Read(Content::Digests(vec![digest])));
     }
-    let mut file = Hashing { file: files::open(&args.file)?, hashers };
+    let file = files::open(&args.file)?;
+    if is_ml_dsa {
+        return Ok(Input::Read(Content::Unread(file)));
+    }
     // An SSH signature has its own hash of the file.
-    let mut source: &mut dyn std::io::Read = if parsed.ssh.is_some() { &mut file.file } else { &mut file };
-    let limit = if has_ml_dsa_length(&parsed.bytes) { ML_DSA_FILE_BYTES } else { limits::MESSAGE_BYTES };
-    let read = any_signed_bytes(parsed, &mut source, limit);
+    let mut file = Hashing::new(file, if parsed.ssh.is_some() { &[] } else { lengths });
+    let read = any_signed_bytes(parsed, &mut file, limits::MESSAGE_BYTES);
     match read.map_err(|error| files::unreadable(&args.file, &error))? {
         Ok(Some(message)) => Ok(Input::Read(Content::Message(message))),
         Ok(None) => Ok(Input::Large(file)),
         Err(error) => fail(ErrorCode::VerificationFailed, error.to_string()),
-    }
-}
-
-/// Hashes what is read, since standard input cannot be read again.
-struct Hashing {
-    file: std::fs::File,
-    hashers: Vec<Box<dyn DynDigest>>,
-}
-
-impl std::io::Read for Hashing {
-    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
-        let count = self.file.read(buffer)?;
-        self.hashers.iter_mut().for_each(|hasher| hasher.update(buffer.get(..count).unwrap_or_default()));
-        Ok(count)
     }
 }
 

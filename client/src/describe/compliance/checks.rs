@@ -8,7 +8,6 @@ use symbolon_protocol::date::DAY_MS;
 use symbolon_protocol::kind::KeyOrigin;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::view::Safeguards;
-use symbolon_protocol::suite::KeySuite;
 
 use super::evidence::Evidence;
 use super::inventory::{Key, Version};
@@ -240,12 +239,12 @@ fn split_knowledge(evidence: &Evidence) -> Vec<Option<Finding>> {
             "symbolon key show KEY",
         ),
         evidence.keys_to_fix(
-            |key| key.is_in_use() && !key.is_refreshed && !key.suite().is_ml_dsa(),
+            |key| key.is_in_use() && !key.is_refreshed && key.suite().spec().is_refreshable,
             "The shares of these keys are never refreshed, so they can be stolen one at a time.",
             "symbolon key policy KEY --refresh-every 30d",
         ),
         evidence.keys_that(
-            |key| key.is_in_use() && key.suite().is_ml_dsa(),
+            |key| key.is_in_use() && !key.suite().spec().is_refreshable,
             Status::NeedsEvidence,
             "The shares of ML-DSA keys cannot be refreshed. Show that these keys are rotated after any node is lost or compromised.",
         ),
@@ -354,7 +353,7 @@ fn escrow(evidence: &Evidence) -> Vec<Option<Finding>> {
 fn resilience(evidence: &Evidence) -> Vec<Option<Finding>> {
     let is_tight =
         |key: &Key| !key.is_log_key() && key.in_use().any(|version| version.holders.len() <= version.threshold);
-    let has_fixed_shape = |key: &Key| key.suite() == KeySuite::Ed25519MlDsa65 || key.suite().is_ml_dsa();
+    let has_fixed_shape = |key: &Key| key.suite().spec().has_holder_keys || !key.suite().spec().is_refreshable;
     let lacks_reachable =
         |version: &Version| version.holders.intersection(&evidence.reachable).count() <= version.threshold;
     let reason =

@@ -101,7 +101,7 @@ impl Client {
         let holders =
             |key: &VerifiedKey| key.any_current().map(|current| (current.core.threshold, current.core.roster.clone()));
         let mut policy = old.view.policy.clone().preset_for(suite);
-        if old.suite().is_ml_dsa() && !suite.is_ml_dsa() {
+        if !old.suite().spec().is_refreshable && suite.spec().is_refreshable {
             let of_class = match policy.class {
                 Some(class) => {
                     self.classes().await?.remove(&class).map_or_else(|| class.policy(), |rules| rules.policy)
@@ -129,7 +129,10 @@ impl Client {
         }
         let mut key = NewKey::new(self.plan_rotation(old, &PlanOptions::default()).await?);
         if suite.is_ml_dsa() {
-            let hint = format!("a successor has the same holders: run `symbolon key reshare {predecessor}` first");
+            let hint = format!(
+                "a successor has the same holders: first give it such a shape, with `symbolon key reshare {predecessor} \
+                 --roster NODE,... --threshold COUNT`"
+            );
             ml_dsa::check_shape(key.plan.threshold, key.plan.roster.len())
                 .map_err(|refusal| Error::from(refusal).with_hint(hint))?;
         }

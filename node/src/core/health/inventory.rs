@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, Name, NodeId};
 use symbolon_protocol::internal::backup::Exposure;
-use symbolon_protocol::internal::seats::{SeatHistory, WriteMargin, can_keep_seats};
-use symbolon_protocol::internal::{earlier, lacks_ml_dsa_keys, ml_dsa, prf_key_exposed_to};
+use symbolon_protocol::internal::seats::{SeatHistory, WriteMargin};
+use symbolon_protocol::internal::{RotationObstacle, earlier, lacks_ml_dsa_keys, ml_dsa, prf_key_exposed_to};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::limits;
 use symbolon_protocol::policy::KeyFacts;
@@ -17,7 +17,6 @@ use symbolon_protocol::state::custody;
 use symbolon_protocol::state::log_key::LOG_KEY;
 use symbolon_protocol::state::records::{self, ClusterRecord, KeyRecord, VersionRecord};
 use symbolon_protocol::state::view::{Coming, Due};
-use symbolon_protocol::suite::{KeySuite, RsaSize};
 use symbolon_protocol::table::{StoreFault, Tables as _, read};
 use symbolon_protocol::wire::{Reader, Wire as _};
 
@@ -81,8 +80,8 @@ pub(crate) struct KeySummary {
     pub(crate) expires_ms: Option<u64>,
     /// Whether the key has a refresh interval.
     pub(crate) refreshes: bool,
-    /// Whether its current version is active and has a rotation interval, but no rotation is scheduled or possible.
-    pub(crate) has_stopped_rotating: bool,
+    /// Why its active version is not rotated, although it has a rotation interval.
+    pub(crate) rotation_obstacle: Option<RotationObstacle>,
     /// Whether it protects data, and its current version has been superseded by one that is lost or revoked.
     pub(crate) needs_rotation: bool,
     /// Whether it is hybrid, and its current version was restored.
@@ -360,7 +359,7 @@ impl<P: Platform> KeyInventory<P> {
                 }
             }
         }
-        if id.suite().is_ml_dsa() {
+        if !id.suite().spec().is_refreshable {
             for version in records::versions(&self.cx.tables(), &id)?.iter().filter(|it| ml_dsa::is_trusted(it.state)) {
                 let history = SeatHistory::of(&self.cx.tables(), version)?.filter(SeatHistory::has_lost_seats);
                 seat_margins.extend(history.map(|history| history.margin()));
@@ -390,11 +389,10 @@ impl<P: Platform> KeyInventory<P> {
         let is_live = key.current.is_some() && matches!(record.state, KeyState::Active | KeyState::Suspended);
         let expires_ms = record.expires_ms.filter(|_| is_live);
         let refreshes = key.policy.refresh_every_ms.is_some();
-        let nodes = record.roster.len() + record.awaited().count();
-        let can_generate = key.id.suite() != KeySuite::Rsa || RsaSize::check_shape(record.threshold, nodes).is_ok();
-        let has_stopped_rotating = state == KeyState::Active
-            && key.policy.rotate_every_ms.is_some()
-            && (record.rotate_ms.is_none() || !can_generate || !can_keep_seats(&self.cx.tables(), &key, &record)?);
+        let rotation_obstacle = match state {
+            KeyState::Active => RotationObstacle::to_automatic_rotation(&self.cx.tables(), &key, &record)?,
+            _ => None,
+        };
         let facts = KeyFacts::of_version(&self.cx.tables(), key, &record)?;
         Ok(Some(KeySummary {
             id,
@@ -408,7 +406,7 @@ impl<P: Platform> KeyInventory<P> {
             due,
             expires_ms,
             refreshes,
-            has_stopped_rotating,
+            rotation_obstacle,
             needs_rotation: purpose.protects_data() && record.state == KeyState::Rotated,
             lacks_ml_dsa_keys,
             has_exposed_prf_key,

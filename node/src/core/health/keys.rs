@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_protocol::date::DAY_MS;
 use symbolon_protocol::id::{KeyVersion, Name};
-use symbolon_protocol::limits::SCHEDULED_VERSIONS;
+use symbolon_protocol::internal::RotationObstacle;
 
 use super::backup::BackupHealth;
 use super::inventory::{Margin, Pace, Ranked};
@@ -39,7 +39,7 @@ pub(super) struct KeyHealth {
     /// Soonest first.
     pub(super) upcoming: Vec<Upcoming>,
     pub(super) expired: Vec<Expired>,
-    pub(super) stopped_rotating: BTreeSet<Name>,
+    pub(super) stopped_rotating: BTreeMap<RotationObstacle, BTreeSet<Name>>,
     pub(super) needs_rotation: BTreeSet<Name>,
     pub(super) lacks_ml_dsa_keys: BTreeSet<Name>,
     /// The keys with a post-quantum version whose PRF key a former member may know.
@@ -61,7 +61,9 @@ impl KeyHealth {
             if key.is_in_use(now_ms) {
                 health.margins.push(ranked.to_margin());
                 health.write_margins.extend(ranked.write.map(|write| (name(), write.margin())));
-                health.stopped_rotating.extend(key.has_stopped_rotating.then(name));
+                if let Some(obstacle) = key.rotation_obstacle {
+                    health.stopped_rotating.entry(obstacle).or_default().insert(name());
+                }
                 health.lacks_ml_dsa_keys.extend(key.lacks_ml_dsa_keys.then(name));
             }
             health.needs_rotation.extend(key.needs_rotation.then(name));
@@ -91,10 +93,11 @@ impl KeyHealth {
         let writing = |wanted: fn(i64) -> bool| {
             self.write_margins.iter().filter(move |(_, margin)| wanted(*margin)).map(|(key, _)| key.clone())
         };
-        let stopped = format!(
-            "automatic rotation has stopped at {SCHEDULED_VERSIONS} versions, or because its holders cannot generate its suite \
-             or keep its quantum threshold"
-        );
+        let stopped = self.stopped_rotating.iter().map(|(obstacle, keys)| {
+            let problem =
+                Problem::new(Condition::RotationStopped, format!("automatic rotation has stopped: {obstacle}"));
+            Problem { subject: format!("{obstacle:?}"), ..problem }.of_keys(keys.iter().cloned())
+        });
         let shared = [
             Problem::new(Condition::KeysBelowThreshold, "too few holders can serve: the key cannot be used")
                 .failing_if(true)
@@ -109,7 +112,6 @@ impl KeyHealth {
                 "no holder to spare: with one less the key encrypts nothing new",
             )
             .of_keys(writing(|margin| margin == 0)),
-            Problem::new(Condition::RotationStopped, stopped).of_keys(self.stopped_rotating.iter().cloned()),
             Problem::new(Condition::NeedsRotation, "no version serves new data")
                 .of_keys(self.needs_rotation.iter().cloned()),
             Problem::new(Condition::MlDsaKeysLost, "it was restored without its ML-DSA keys, and cannot sign")
@@ -153,6 +155,7 @@ impl KeyHealth {
         });
         shared
             .into_iter()
+            .chain(stopped)
             .chain(lost_seats)
             .chain(lost_ml_dsa_seats)
             .chain(self.backup.problems())

@@ -77,10 +77,10 @@ impl KeyPolicy {
         Self { refresh_every_ms: Some(limits::DEFAULT_REFRESH_MS), ..Self::default() }
     }
 
-    /// This policy as a preset for a key of a suite: without a refresh interval if the suite is ML-DSA.
+    /// This policy as a preset for a key of a suite: without a refresh interval if the suite has no refresh.
     #[must_use]
     pub fn preset_for(self, suite: KeySuite) -> Self {
-        Self { refresh_every_ms: self.refresh_every_ms.filter(|_| !suite.is_ml_dsa()), ..self }
+        Self { refresh_every_ms: self.refresh_every_ms.filter(|_| suite.spec().is_refreshable), ..self }
     }
 
     /// Checks the limits.
@@ -118,10 +118,11 @@ impl KeyPolicy {
     #[doc(hidden)] // shared with the command line
     pub fn check_for(&self, kind: KeyKind) -> Result<(), Refusal> {
         kind.suite().check_signs(self.content.name())?;
-        if kind.suite().is_ml_dsa() && self.refresh_every_ms.is_some() {
-            return invalid(
-                "the shares of an ML-DSA key cannot be refreshed: give it no refresh interval, and rotate it",
-            );
+        if !kind.suite().spec().is_refreshable && self.refresh_every_ms.is_some() {
+            return invalid(format!(
+                "the shares of an {} key cannot be refreshed: give it no refresh interval, and rotate it",
+                kind.suite()
+            ));
         }
         let purpose = kind.purpose();
         let what = if purpose.protects_data() && self.content != ContentRule::Raw {

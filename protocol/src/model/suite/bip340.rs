@@ -14,6 +14,7 @@ pub(super) static SPEC: SuiteSpec = SuiteSpec {
     messages_per_request: limits::MESSAGES_PER_REQUEST,
     signs_digests: false,
     has_holder_keys: false,
+    is_refreshable: true,
     preview: None,
     jws: &[],
     jwk_curve: None,

@@ -12,6 +12,7 @@ pub(super) static SPEC: SuiteSpec = SuiteSpec {
     messages_per_request: 8,
     signs_digests: false,
     has_holder_keys: true,
+    is_refreshable: true,
     preview: None,
     jws: &[],
     jwk_curve: None,

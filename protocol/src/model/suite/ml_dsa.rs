@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use sha2::{Digest as _, Sha256};
-use symbolon_mithril::{Level, Mu, Shape};
+use symbolon_mithril::{Level, Mu, MuHasher, Shape};
 use x509_cert::spki::ObjectIdentifier as Oid;
 
 use super::spec::{Algorithm, GroupId, Multiparty, Protocol, SuiteSpec, Verifier, X509Names};
@@ -39,6 +39,7 @@ const fn spec(
         messages_per_request: 4,
         signs_digests: true,
         has_holder_keys: false,
+        is_refreshable: false,
         preview: Some("threshold ML-DSA is a preview: it has had no outside review"),
         jws,
         jwk_curve: None,
@@ -185,6 +186,14 @@ impl MlDsaContext {
     pub fn digest(&self, key: &VerifyingKey, message: &[u8]) -> Option<Mu> {
         key.suite().ml_dsa_level()?;
         symbolon_mithril::message_representative(key.as_bytes(), &self.0, message)
+    }
+
+    /// Like [`MlDsaContext::digest`], for a message that comes in parts.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn hasher(&self, key: &VerifyingKey) -> Option<MuHasher> {
+        key.suite().ml_dsa_level()?;
+        MuHasher::new(key.as_bytes(), &self.0)
     }
 
     /// Whether an ML-DSA signature of a message with this context is valid.

@@ -22,6 +22,7 @@ pub(super) static SPEC: SuiteSpec = SuiteSpec {
     messages_per_request: 8,
     signs_digests: true,
     has_holder_keys: false,
+    is_refreshable: true,
     preview: Some("RSA is a preview: its threshold protocol has not been audited"),
     jws: &["RS256", "RS384", "RS512", "PS256", "PS384", "PS512"],
     jwk_curve: None,

@@ -23,6 +23,8 @@ pub struct SuiteSpec {
     /// Whether each holder also signs with an ML-DSA key of its own. The public key lists those keys, so the holders of
     /// a version cannot change.
     pub has_holder_keys: bool,
+    /// Whether a resharing makes earlier shares worthless. If not, a lost share counts against the threshold for good.
+    pub is_refreshable: bool,
     /// What to tell whoever creates a key, while the suite is a preview.
     pub preview: Option<&'static str>,
     /// The values of `alg` in a JSON web signature, the usual one first (RFC 7518, 8037, 8812 and 9864).

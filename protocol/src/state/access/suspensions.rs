@@ -108,11 +108,8 @@ pub(super) fn weakens_approver(tables: &impl Tables, command: &Command) -> Resul
 
 /// Suspends a client. Its sessions end, and so do its proposals and approvals, apart from remedies.
 pub(super) fn suspend(tables: &mut Transaction<'_>, cx: &Execution<'_>, name: &Name) -> Result<(), Stop> {
-    if !settings::is_enabled(tables, Setting::ClientSuspension)? {
-        let message =
-            "suspending is off: remove the client, or run `symbolon cluster settings --enable client-suspension`";
-        return refuse(ErrorCode::WrongState, message);
-    }
+    let off = "suspending is off: remove the client, or run `symbolon cluster settings --enable client-suspension`";
+    settings::require(tables, Setting::ClientSuspension, off)?;
     let client = clients::named(tables, name)?;
     if cx.client.name == *name {
         return refuse(ErrorCode::InvalidArgument, "an administrator cannot suspend itself: another one must");

@@ -171,7 +171,7 @@ impl Format {
             return Ok(Err(Refusal::new(ErrorCode::WrongState, message)));
         }
         if self < Self::Third && includes_later_key(tables)? {
-            let message = "backups include a key with seats, or an RSA key that has a generated version or a rotation \
+            let message = "backups include a key with seats or of ML-DSA, or an RSA key that has a generated version or a rotation \
                            interval, which this format of backups cannot hold: use the newest format and release";
             return Ok(Err(Refusal::new(ErrorCode::WrongState, message)));
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::base::error::{Detail, ErrorCode, Refusal};
 use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::base::wire::encode;
 use crate::command::request::SettingsCommand;
@@ -24,6 +25,17 @@ pub fn enabled(tables: &impl Tables) -> Result<BTreeSet<Setting>, StoreFault> {
 
 pub(crate) fn is_enabled(tables: &impl Tables, setting: Setting) -> Result<bool, StoreFault> {
     Ok(enabled(tables)?.contains(&setting))
+}
+
+/// The detail of a refusal that names the setting which would allow the request.
+pub const NEEDS_SETTING: &str = "needs_setting";
+
+/// Refuses a request with `message` unless a setting is enabled.
+pub(crate) fn require(tables: &impl Tables, setting: Setting, message: &str) -> Result<(), Stop> {
+    if is_enabled(tables, setting)? {
+        return Ok(());
+    }
+    Err(Refusal::new(ErrorCode::WrongState, message).with(NEEDS_SETTING, Detail::Text(setting.to_string())).into())
 }
 
 impl Handler for SettingsCommand {

@@ -149,22 +149,6 @@ pub(crate) fn check_rotation_interval(cluster: &ClusterRecord, key: &KeyRecord) 
     Err(RequiredVersion(5).mark(Refusal::new(ErrorCode::InvalidArgument, message)).into())
 }
 
-/// Refuses to plan a rotation of an RSA key whose roster and threshold could not generate the next version.
-pub(crate) fn check_can_rotate_later(tables: &impl Tables, key: &KeyRecord) -> Result<(), Stop> {
-    check_can_generate(Rules::in_force(tables)?, key)?;
-    let Some(version) = current(tables, key)?.filter(|_| key.id.suite() == KeySuite::Rsa) else { return Ok(()) };
-    let nodes = version.roster.len() + version.awaited().count();
-    if RsaSize::check_shape(version.threshold, nodes).is_ok() {
-        return Ok(());
-    }
-    let message = format!(
-        "key `{}` is shared {} of {nodes}, which cannot generate a version: reshare it to 2t-1 or more nodes, with a \
-         threshold t of at most 4",
-        key.name, version.threshold
-    );
-    refuse(ErrorCode::InvalidArgument, message)
-}
-
 /// Begins the generation of a new version; the current one signs until the new one is active.
 pub(crate) fn rotate(
     tables: &mut Transaction<'_>,

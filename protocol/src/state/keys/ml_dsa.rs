@@ -13,11 +13,9 @@ use crate::state::shares::seats;
 use crate::state::{Stop, refuse};
 
 /// The seats of a key's next version, if it may be generated with this placement.
-pub(super) fn seats_for(tables: &impl Tables, key: &KeyRecord, placement: &Placement) -> Result<Seats, Stop> {
-    if !settings::is_enabled(tables, Setting::MlDsa)? {
-        let message = "ML-DSA keys are a preview: allow them with `symbolon cluster settings --enable ml-dsa`";
-        return refuse(ErrorCode::WrongState, message);
-    }
+fn seats_for(tables: &impl Tables, key: &KeyRecord, placement: &Placement) -> Result<Seats, Stop> {
+    let off = "ML-DSA keys are a preview: allow them with `symbolon cluster settings --enable ml-dsa`";
+    settings::require(tables, Setting::MlDsa, off)?;
     let threshold = placement.plan.threshold;
     if let Err(Refusal { code, message, .. }) = check_shape(threshold, placement.intended_holders()) {
         return refuse(code, format!("{message}: name such a shape with --roster and --threshold, or add nodes"));
@@ -35,7 +33,7 @@ pub(super) fn plan_seats(tables: &mut Transaction<'_>, key: &KeyRecord, placemen
 
 /// Refuses to refresh an ML-DSA key, since its pieces would stay the same.
 pub(crate) fn check_can_refresh(key: &KeyRecord) -> Result<(), Stop> {
-    if !key.id.suite().is_ml_dsa() {
+    if key.id.suite().spec().is_refreshable {
         return Ok(());
     }
     let message = format!(

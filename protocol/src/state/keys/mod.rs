@@ -9,6 +9,7 @@ pub(crate) mod earlier;
 pub(crate) mod generation;
 pub(crate) mod import;
 pub(crate) mod ml_dsa;
+pub(crate) mod obstacles;
 pub(crate) mod parents;
 pub(crate) mod post_quantum;
 pub(crate) mod rotations;
@@ -273,7 +274,7 @@ pub(crate) fn set_policy(
     key.policy.check_for(key.id.kind())?;
     generation::check_rotation_interval(cluster, &key)?;
     if key.policy.rotate_every_ms.is_some() && key.policy.rotate_every_ms != before.rotate_every_ms {
-        generation::check_can_rotate_later(tables, &key)?;
+        obstacles::check_can_rotate_later(tables, &key)?;
     }
     classes::check_key(tables, &key)?;
     if key.policy.max_age_ms != before.max_age_ms {

@@ -178,25 +178,13 @@ pub(super) fn plan_seats(
     Ok(())
 }
 
-/// Whether an automatic rotation of a key's current version could have the seats that it needs.
-///
-/// # Errors
-/// [`StoreFault`] when the tables cannot be read.
-pub fn can_keep_seats(tables: &impl Tables, key: &KeyRecord, current: &VersionRecord) -> Result<bool, StoreFault> {
-    let plan = RosterPlan { roster: current.roster.clone(), spares: Vec::new(), threshold: current.threshold };
-    let placement = Placement { plan, awaited: current.awaited().collect() };
-    let seats = if key.id.suite().is_ml_dsa() {
-        super::ml_dsa::seats_for(tables, key, &placement).map(Some)
-    } else {
-        SeatPlan::new(tables, key, &placement, None).map(|plan| plan.seats)
-    };
-    match seats {
-        Ok(None) => Ok(true),
-        // The seat of a node that has left stays empty until a resharing.
-        Ok(_) => records::members(tables).map(|members| current.roster.iter().all(|node| members.contains_key(node))),
-        Err(Stop::Refused(_)) => Ok(false),
-        Err(Stop::Fault(fault)) => Err(fault),
-    }
+/// The seats that a key's next version would get, if no quantum threshold is asked for.
+pub(super) fn successor_seats(
+    tables: &impl Tables,
+    key: &KeyRecord,
+    placement: &Placement,
+) -> Result<Option<Seats>, Stop> {
+    Ok(SeatPlan::new(tables, key, placement, None)?.seats)
 }
 
 /// The PRF keys that the generation of a pending version is to produce.

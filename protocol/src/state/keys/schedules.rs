@@ -116,7 +116,7 @@ pub(crate) fn schedule(
         deletion::check_unlocked(tables, &key, body.version)?;
     }
     if matches!(planned, Planned::Rotate) {
-        keys::generation::check_can_rotate_later(tables, &key)?;
+        keys::obstacles::check_can_rotate_later(tables, &key)?;
     }
     if matches!(planned, Planned::Refresh) {
         keys::ml_dsa::check_can_refresh(&key)?;

@@ -242,7 +242,12 @@ pub(super) async fn run(context: &Context, many: Many, options: RotateOptions) -
             *step = Step::Failed(obstacle);
         }
     }
-    if !many.dry_run {
+    if many.dry_run {
+        let pending = BTreeSet::from_iter(plan.iter().filter(|(_, step)| *step == Step::Pending).map(|(name, _)| name));
+        for key in found.iter().filter(|key| pending.contains(&key.view.name)) {
+            earlier::warn_of_coming_rotation(context, &client, key).await;
+        }
+    } else {
         for (_, step) in &plan {
             if let Step::Waiting(proposal) = step {
                 client.justify_earlier(*proposal).await;

@@ -95,7 +95,9 @@ fn provoked(condition: Condition) -> Vitals {
         KeyExpired => {
             keys.expired.push(Expired { at_ms: 0, key: key(), version: KeyVersion::FIRST, protects_data: false })
         }
-        RotationStopped => keys.stopped_rotating = [key()].into(),
+        RotationStopped => {
+            keys.stopped_rotating = [(symbolon_protocol::internal::RotationObstacle::EmptySeat, [key()].into())].into()
+        }
         NeedsRotation => keys.needs_rotation = [key()].into(),
         CustodiansChanging => keys.backup.custody_change_ms = Some(2_000_000),
         NoBackup => keys.backup.versions = 1,
