@@ -262,3 +262,29 @@ fn schoolbook_product(left: &Polynomial, right: &Polynomial) -> Polynomial {
     let term = |sum: usize, at: usize| left[at] * if at <= sum { right[sum - at] } else { -right[N + sum - at] };
     std::array::from_fn(|sum| (0..N).map(|at| term(sum, at)).sum())
 }
+
+/// The statistics miss a test that ignores part of c·s. So this puts responses just inside and outside their ball.
+#[test]
+fn a_signer_rejects_exactly_at_the_boundary() {
+    for (level, shape) in settings() {
+        let ball = level.ball(shape);
+        let rows = level.parameters().rows;
+        let signer = signers(level, shape).1.remove(0);
+        for (factor, is_accepted) in [(1.0 - 1e-12, true), (1.0 + 1e-12, false)] {
+            let mut own = signer.commit(&randomness(0, 0));
+            let commitment = encoding::unpack(&own.commitment(), 23);
+            for (nonce, w) in own.nonces.iter_mut().zip(commitment.chunks(rows)) {
+                let shift = signer.shift(&Challenge::new(level, &MU, w));
+                let radius = f64::from(ball.response_radius) * 2_f64.powi(FRACTION_BITS as i32);
+                let point = unstretched(ball, radius, nonce.0.iter().map(|x| *x as f64));
+                let scale = factor / point.iter().map(|x| x * x).sum::<f64>().sqrt();
+                for (x, shift) in nonce.0.iter_mut().zip(shift.as_flattened()) {
+                    *x = (*x as f64 * scale) as i64 - (i64::from(*shift) << FRACTION_BITS);
+                }
+            }
+            let each = 1 + usize::from(is_accepted) * level.parameters().columns * POLYNOMIAL_BYTES;
+            let response = signer.respond(own, &MU, &[]).unwrap().response();
+            assert_eq!(response.len(), level.repetitions(shape) * each, "{level:?} {shape:?} {factor}");
+        }
+    }
+}

@@ -36,6 +36,8 @@ pub fn nonces_per_attempt(level: Level, threshold: usize) -> usize {
 pub struct Moment {
     /// The signer's clock.
     pub clock_ms: u64,
+    /// How often its node has started, which the store keeps.
+    pub boot: u64,
     /// How many sessions its process has begun before.
     pub serial: u64,
 }
@@ -77,12 +79,15 @@ pub(super) fn start(
     let unusable = || Refusal::new(ErrorCode::StorageFailed, "this node's pieces do not match the key's certificate");
     let seeds = own_seeds(&seat, signer).ok_or_else(unusable)?;
     let parts = PublicKey::new(level, key.as_bytes()).zip(Shape::with_threshold(seat.signers.len()));
-    let Moment { clock_ms, serial } = signer.moment;
+    let Moment { clock_ms, boot, serial } = signer.moment;
     let signing = Signing {
         signer: parts
             .and_then(|(key, shape)| symbolon_mithril::Signer::new(key, shape, &seeds))
             .ok_or_else(unusable)?,
-        hedge: hash32("symbolon/ml-dsa/hedge/v1", &[signer.share.pieces().as_flattened(), &joined!(clock_ms, serial)]),
+        hedge: hash32(
+            "symbolon/ml-dsa/hedge/v1",
+            &[signer.share.pieces().as_flattened(), &joined!(clock_ms, boot, serial)],
+        ),
         core: signer.core.digest(),
         seat,
         current,

@@ -275,8 +275,8 @@ impl<P: Platform> MultipartySigner<P> {
                 let slots = self.ml_dsa_slots.take(caller.coordinator, nonces)?;
                 // Only the first release syncs, so all attempts that the session may make are counted before it.
                 self.wear.count(&core, most_attempts(messages))?;
-                let moment =
-                    Moment { clock_ms: self.cx.now_ms(), serial: self.ml_dsa_sessions.fetch_add(1, Ordering::Relaxed) };
+                let serial = self.ml_dsa_sessions.fetch_add(1, Ordering::Relaxed);
+                let moment = Moment { clock_ms: self.cx.now_ms(), boot: self.cx.boot.counter, serial };
                 Ok((slots, signer(core, None).for_ml_dsa(context, moment)))
             }
             (Multiparty::Cggmp24(_) | Multiparty::Dkls23(_) | Multiparty::Rsa | Multiparty::Mithril(_), _) => {

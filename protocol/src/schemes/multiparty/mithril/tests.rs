@@ -181,6 +181,8 @@ fn a_repeated_random_source_repeats_no_nonce() {
     assert!(is_new(&session));
     session.moment.serial += 1;
     assert!(is_new(&session));
+    session.moment.boot += 1;
+    assert!(is_new(&session));
     session.moment.clock_ms += 1;
     assert!(is_new(&session));
     assert!(!is_new(&session), "the source does repeat");
