@@ -14,6 +14,7 @@ mod import;
 mod keys;
 mod liars;
 mod mixed;
+mod ml_dsa;
 mod partitions;
 mod post_quantum;
 mod restart;
@@ -252,10 +253,14 @@ scenarios! {
     Seats("seats") => seats::play(None);
     /// Planted bug: a machine that has had a seat is enrolled again, so the cluster takes it for a new one.
     ForgetsSeats("forgets-seats") => seats::play(Some(Bug::ForgetsSeats)), fails with checks::ONE_SEAT;
-    /// An ML-DSA key signs through the faults of `suites`, is healed, and reaches its cap on attempts.
+    /// An ML-DSA key signs through the faults of `suites`, is healed, reaches its cap on attempts, and repeats a session.
     MlDsa("ml-dsa") => suites::play_ml_dsa(None);
     /// Injected fault: the disks of ML-DSA signers acknowledge a sync before they flush.
     EarlyMlDsaSync("early-ml-dsa-sync") => suites::play_ml_dsa(Some(suites::Bug::EarlySync)), fails with USAGE_FIRST;
+    /// A 3-of-5 ML-DSA key is generated beside a liar, and its seats move among seven nodes while newcomers crash.
+    MlDsaSeats("ml-dsa-seats") => ml_dsa::play_seats();
+    /// A 3-of-5 ML-DSA key is restored into five or three nodes, which crash halfway.
+    MlDsaRestore("ml-dsa-restore") => restore::play_ml_dsa();
 }
 
 impl Scenario {

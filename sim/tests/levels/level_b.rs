@@ -264,6 +264,12 @@ fn an_ml_dsa_key_survives_faults_and_a_cheater_and_stops_at_its_cap() {
 }
 
 #[test]
+fn an_ml_dsa_key_survives_a_lying_generator_new_holders_and_the_loss_of_its_cluster() {
+    succeeds(Scenario::MlDsaSeats, 4);
+    succeeds(Scenario::MlDsaRestore, 2);
+}
+
+#[test]
 fn an_imported_rsa_key_survives_faults_a_cheater_and_the_loss_of_its_cluster() {
     succeeds(Scenario::Rsa, 0);
     succeeds(Scenario::RsaRestore, 0);

@@ -30,6 +30,12 @@ pub(crate) const LOOK: Duration = Duration::from_millis(20);
 const RAFT_ENTRIES: &[u8] = b"l";
 
 impl Cluster {
+    /// Whether a running node's Raft log has an entry.
+    pub(crate) fn has_entry(&self, on: NodeId, index: u64) -> Result<bool, String> {
+        let row = [RAFT_ENTRIES, &index.to_be_bytes()].concat();
+        Ok(self.node(on)?.store.get(Column::Raft, &row).map_err(|e| e.to_string())?.is_some())
+    }
+
     /// Waits until something is so.
     pub(crate) async fn until(&self, what: &str, so: impl Fn(&Self) -> Result<bool, String>) -> Result<(), String> {
         let begun = Instant::now();

@@ -12,7 +12,7 @@ use symbolon_protocol::backup::{DELAY_MS, VersionId};
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, NodeId, Threshold};
 use symbolon_protocol::identity::Identity;
 use symbolon_protocol::internal::backup::{
-    Chain, Dealings, Exposure, Increment, IncrementManifest, Offer, Provenance, SavedState, StateFile,
+    Chain, Dealings, Exposure, Format, Increment, IncrementManifest, Offer, Provenance, SavedState, StateFile,
 };
 use symbolon_protocol::request::{Action, BackupCommand, ServiceCommand, Setting};
 use symbolon_protocol::state::backups::view::SnapshotPage;
@@ -117,7 +117,7 @@ impl<'a> Service<'a> {
             at_least = at_least.max(world.query(*on, BackupCommand::Hold { backup: session, at_least }, &[]).await?);
         }
         let SnapshotPage { origin, membership, bytes } =
-            world.query(source, ServiceCommand::Increment { session, since, page: 0 }, &[]).await?;
+            world.query(source, Format::Third.read(session, since, 0), &[]).await?;
         let increment: Increment = decode(&bytes.0).map_err(|e| e.to_string())?;
         let manifest = IncrementManifest { since, origin, membership, increment: increment.digest() };
         let mut signatures = BTreeMap::new();

@@ -270,7 +270,8 @@ async fn corrupt(world: &Keyed, forges: bool) -> Result<(), String> {
     let victim = world.any_except(&[leader])?;
     let remains = cluster.take_down(victim).await?;
     let before = cluster.applied();
-    while cluster.applied() < before + FAR {
+    // A leader keeps the entries that it is still trying to send, and those would spare the victim a checkpoint.
+    while cluster.applied() < before + FAR || cluster.has_entry(cluster.leader()?, before + FAR / 4)? {
         let guest = format!("far-{}", cluster.applied());
         world.client.register(world.cluster.leader()?, &guest).await?;
     }

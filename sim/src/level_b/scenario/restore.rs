@@ -7,19 +7,22 @@ use symbolon_protocol::backup::dealing::{Staged, Target};
 use symbolon_protocol::backup::handover::{Invitation, Terms};
 use symbolon_protocol::backup::plan::{Choice, Dealers};
 use symbolon_protocol::backup::{ATTRIBUTE, CHUNK_BYTES};
+use symbolon_protocol::certificate::KeyCertificate;
 use symbolon_protocol::internal::backup::{CustodianKey, Dealt, SavedState, choose_state};
 use symbolon_protocol::request::{MessageDigest, RestoreCommand, Setting};
 use symbolon_protocol::state::restore::view::RestoreView;
+use symbolon_protocol::suite::KeySuite;
 use symbolon_protocol::wire::encode;
 
 use super::archive::{Archive, DataWorld, KEY_NAMES, eventually, path};
 use super::ciphertexts::power_cycle;
 use super::escrow::{Service, stage};
 use super::import::rsa_key;
-use super::world::World;
+use super::ml_dsa::PIECES_OF_A_SEAT;
+use super::world::{Keyed, World};
 use crate::level_b::client::plan;
 use crate::level_b::cluster::Shape;
-use crate::level_b::evaluation::checks::{Bug, RESTORED_WHOLE};
+use crate::level_b::evaluation::checks::{Bug, ONE_SEAT, RESTORED_WHOLE};
 
 const VOTERS: u16 = 3;
 
@@ -64,21 +67,54 @@ pub(super) async fn play(seed: u64, bug: Option<Bug>) -> Result<String, String> 
 /// The same for an imported RSA key, whose shares are integers.
 pub(super) async fn play_rsa(seed: u64) -> Result<String, String> {
     let old = World::found(seed, Shape::of(VOTERS))?.start_for_data(None).await?;
-    let mut service = Service::start(&old).await?;
-    let inclusion = [(ATTRIBUTE.to_owned(), service.custody.digest().to_string())];
-    let imported = old.import("release", &rsa_key()?, plan(old.cluster.members(), 2)?, inclusion.into()).await?;
-    service.step().await?;
-    old.cluster.crash_all(&old.cluster.members()).await?;
-
-    let new = World::found(!seed, Shape::of(VOTERS))?.start_for_data(None).await?;
-    restore(&new, &service, service.saved_state()?).await?;
-    let restored = new.certificate(new.any_member()?, "release").await?;
-    if restored.core.verifying_key() != imported.core.verifying_key() {
-        return Err("the restored key has another public key".to_owned());
-    }
-    let new = new.with_key(restored);
+    let service = Service::start(&old).await?;
+    let key = old.import("release", &rsa_key()?, plan(old.cluster.members(), 2)?, inclusion(&service)).await?;
+    let new = restore_release_key(&old, service, &key, World::found(!seed, Shape::of(VOTERS))?).await?;
     new.all_pairs_sign().await?;
     new.cluster.report()
+}
+
+/// The same for a 3-of-5 ML-DSA key. Odd seeds restore it into three nodes, which leaves two seats empty.
+pub(super) async fn play_ml_dsa(seed: u64) -> Result<String, String> {
+    let old = World::found(seed, Shape::of(5))?.start_for_data(None).await?;
+    let service = Service::start(&old).await?;
+    old.set(Setting::MlDsa, true).await?;
+    let key = old.create_with_suite(KeySuite::MlDsa44, plan(old.cluster.members(), 3)?, inclusion(&service)).await?;
+    let nodes = if seed.is_multiple_of(2) { 5 } else { 3 };
+    let new = restore_release_key(&old, service, &key, World::found(!seed, Shape::of(nodes))?).await?;
+    new.cluster.network.lose(0);
+    let mut seats = BTreeSet::new();
+    for on in new.cluster.members() {
+        new.signers_through(on).await?;
+        let pieces = BTreeSet::from_iter(new.cluster.prf_keys_on(on, &key.core.key)?);
+        if pieces.len() != PIECES_OF_A_SEAT || !seats.insert(pieces) {
+            return Err(format!("{ONE_SEAT}: node {on} has no seat of its own"));
+        }
+    }
+    new.cluster.report()
+}
+
+/// The attribute by which a request includes its new key in the backups.
+fn inclusion(service: &Service<'_>) -> BTreeMap<String, String> {
+    [(ATTRIBUTE.to_owned(), service.custody.digest().to_string())].into()
+}
+
+/// Backs up the key `release`, loses its cluster, and restores it into `new`, which has not started yet.
+async fn restore_release_key(
+    old: &DataWorld,
+    mut service: Service<'_>,
+    key: &KeyCertificate,
+    new: World,
+) -> Result<Keyed, String> {
+    service.step().await?;
+    old.cluster.crash_all(&old.cluster.members()).await?;
+    let new = new.start_for_data(None).await?;
+    restore(&new, &service, service.saved_state()?).await?;
+    let restored = new.certificate(new.any_member()?, "release").await?;
+    if restored.core.verifying_key() != key.core.verifying_key() {
+        return Err("the restored key has another public key".to_owned());
+    }
+    Ok(new.with_key(restored))
 }
 
 async fn restore(world: &DataWorld, service: &Service<'_>, state: SavedState) -> Result<(), String> {

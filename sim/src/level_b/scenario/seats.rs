@@ -35,17 +35,18 @@ pub(super) async fn play(seed: u64, bug: Option<Bug>) -> Result<String, String> 
     archive.add_ciphertext(world.admin()).await?;
     let recorded = world.admin().encrypt(archive.encrypt, b"recorded", &tenant("a"), 0).await?;
 
-    let mut moving = Moving { world: &world, key: archive.encrypt, version, seen: BTreeMap::new() };
+    let [name, ..] = KEY_NAMES;
+    let mut moving = Moving::new(&world, (name, archive.encrypt, version), KEYS_OF_A_SEAT);
     moving.check()?;
     for _ in 0..MOVES {
-        moving.change_roster().await?;
+        moving.change_roster(Vacancies::Sometimes).await?;
     }
     moving.attack(&recorded)?;
     archive.check(world.admin()).await?;
 
     // A liar counts as absent, so writing needs every seat filled.
     while moving.roster()?.len() < SEATS {
-        moving.change_roster().await?;
+        moving.change_roster(Vacancies::Sometimes).await?;
     }
     let liar = [chance.pick(&moving.roster()?)?];
     for lie in chance.shuffled(&ENVELOPE_LIES) {
@@ -68,29 +69,47 @@ async fn give_seats(world: &DataWorld, key: KeyId, roster: &[NodeId]) -> Result<
     view.current.ok_or_else(|| "a rotated key has no current version".to_owned())
 }
 
+/// Whether a holder may leave without a successor.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Vacancies {
+    Never,
+    Sometimes,
+}
+
 /// A version whose seats move.
-struct Moving<'a> {
+pub(super) struct Moving<'a> {
     world: &'a DataWorld,
+    name: &'a str,
     key: KeyId,
     version: KeyVersion,
-    /// Every PRF key that each machine has ever stored.
+    /// How many PRF keys or pieces one seat has.
+    keys_of_a_seat: usize,
+    /// Every one of them that each machine has ever stored.
     seen: BTreeMap<NodeId, BTreeSet<[u8; 32]>>,
 }
 
-impl Moving<'_> {
-    fn roster(&self) -> Result<Vec<NodeId>, String> {
+impl<'a> Moving<'a> {
+    pub(super) const fn new(
+        world: &'a DataWorld,
+        (name, key, version): (&'a str, KeyId, KeyVersion),
+        keys_of_a_seat: usize,
+    ) -> Self {
+        Self { world, name, key, version, keys_of_a_seat, seen: BTreeMap::new() }
+    }
+
+    pub(super) fn roster(&self) -> Result<Vec<NodeId>, String> {
         let cluster = &self.world.cluster;
         Ok(numbered_version_on(cluster, cluster.leader()?, &self.key, self.version)?.roster)
     }
 
     /// Asks to drain a random holder, or to give its seat or an empty one to a random other node, which may crash at once.
-    async fn change_roster(&mut self) -> Result<(), String> {
+    pub(super) async fn change_roster(&mut self, vacancies: Vacancies) -> Result<(), String> {
         let World { cluster, chance, .. } = self.world;
         let mut roster = chance.shuffled(&self.roster()?);
         let newcomer = self.world.any_except(&roster)?;
         let is_full = roster.len() == SEATS;
         roster.truncate(SEATS - 1);
-        if !is_full || chance.pick(&[true, true, false])? {
+        if !is_full || vacancies == Vacancies::Never || chance.pick(&[true, true, false])? {
             roster.push(newcomer);
         }
         let on = self.world.any_except(&[newcomer])?;
@@ -115,8 +134,7 @@ impl Moving<'_> {
         };
         self.world.until_reshared(on, version).await?;
         cluster.until("every seat to be filled", |cluster| cluster.all(is_healed)).await?;
-        let [name, ..] = KEY_NAMES;
-        self.world.certify_all(name).await?;
+        self.world.certify_all(self.name).await?;
         self.check()
     }
 
@@ -178,7 +196,7 @@ impl Moving<'_> {
         Ok(outputs.iter().any(|output| ciphertext.clone().unwrap_seed(output).is_ok()))
     }
 
-    fn check(&mut self) -> Result<(), String> {
+    pub(super) fn check(&mut self) -> Result<(), String> {
         let cluster = &self.world.cluster;
         let roster = self.roster()?;
         for node in &cluster.members() {
@@ -187,7 +205,7 @@ impl Moving<'_> {
             let machine = roster.first().filter(|_| is_alias).unwrap_or(node);
             let seen = self.seen.entry(*machine).or_default();
             seen.extend(cluster.prf_keys_on(*node, &self.key)?);
-            if ![0, KEYS_OF_A_SEAT].contains(&seen.len()) {
+            if ![0, self.keys_of_a_seat].contains(&seen.len()) {
                 return Err(format!("{ONE_SEAT}: node {machine} has had {} PRF keys", seen.len()));
             }
         }

@@ -11,15 +11,12 @@ use symbolon_node::store::{Batch, Column, Store as _};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::id::SigningSession;
-use symbolon_protocol::internal::ml_dsa::{ATTEMPTS_PER_SIGNATURE, ATTEMPTS_PER_VERSION};
 use symbolon_protocol::internal::session::P256_SIGNATURES_PER_VERSION;
 use symbolon_protocol::limits::SESSIONS_PER_REQUEST;
 use symbolon_protocol::multiparty::Answer;
 use symbolon_protocol::multiparty::Call;
 use symbolon_protocol::peer::PeerCall;
-use symbolon_protocol::request::{
-    Action, KeyCommand, KeyPolicy, Setting, SettingsCommand, SignedRequest, SigningCommand, Suite, VersionSelector,
-};
+use symbolon_protocol::request::{Action, KeyPolicy, Setting, SettingsCommand, SignedRequest, SigningCommand};
 use symbolon_protocol::schema::private;
 use symbolon_protocol::suite::KeySuite;
 use symbolon_protocol::wire::{Bytes, decode, encode};
@@ -29,7 +26,7 @@ use super::import::rsa_key;
 use super::keys::{epoch_on, until_healed, version_on};
 use super::world::{Keyed, World};
 use crate::level_b::client::plan;
-use crate::level_b::cluster::{Shape, name};
+use crate::level_b::cluster::Shape;
 use crate::level_b::network::Deceit;
 use crate::level_b::types::SimCore;
 
@@ -68,6 +65,7 @@ enum Step {
     Reshare,
     Limit,
     Cap,
+    Repeat,
 }
 
 const STEPS: &[Step] = &[Step::Crash, Step::Standstill, Step::Refresh, Step::Cheat, Step::Replay];
@@ -112,9 +110,15 @@ async fn play_with(world: Keyed, bug: Option<Bug>) -> Result<String, String> {
         None if suite == KeySuite::Rsa => {
             world.chance.shuffled(&[STEPS, &[Step::Heal, Step::Reshare, Step::Limit]].concat())
         }
-        None if suite.is_ml_dsa() => {
-            world.chance.shuffled(&[Step::Crash, Step::Standstill, Step::Cheat, Step::Replay, Step::Heal, Step::Cap])
-        }
+        None if suite.is_ml_dsa() => world.chance.shuffled(&[
+            Step::Crash,
+            Step::Standstill,
+            Step::Cheat,
+            Step::Replay,
+            Step::Heal,
+            Step::Cap,
+            Step::Repeat,
+        ]),
         None => world.chance.shuffled(STEPS),
         Some(Bug::ForgetsBans) => vec![Step::Cheat],
         Some(Bug::EarlySync | Bug::StuckEntropy) => vec![Step::Replay],
@@ -128,6 +132,7 @@ async fn play_with(world: Keyed, bug: Option<Bug>) -> Result<String, String> {
             Step::Replay => world.replay().await,
             Step::Limit => world.count_uses().await,
             Step::Cap => world.reach_the_cap().await,
+            Step::Repeat => world.repeat_a_session().await,
             Step::Heal => world.heal().await,
             Step::Reshare => world.reshare_through_a_crash().await,
         };
@@ -143,18 +148,7 @@ async fn play_with(world: Keyed, bug: Option<Bug>) -> Result<String, String> {
 }
 
 async fn create(world: World, suite: KeySuite) -> Result<Keyed, String> {
-    let on = world.any_member()?;
-    let plan = plan(world.cluster.members(), 2)?;
-    let policy = KeyPolicy::default();
-    let name = name("release")?;
-    let tags = BTreeMap::new();
-    let action =
-        Action::CreateKey { name, suite: Suite::Ed25519, plan, tags, expires_ms: None, policy, ceremony: None };
-    let command = KeyCommand::CreateWithSuite { suite, action };
-    let request = || world.client.signed(command.clone().into(), None, VersionSelector::Active, &[], BTreeMap::new());
-    let view = world.client.generate(on, "release", request).await?;
-    let key = world.client.certified(on, &view).await?;
-    world.cluster.settle().await?;
+    let key = world.create_with_suite(suite, plan(world.cluster.members(), 2)?, BTreeMap::new()).await?;
     Ok(world.with_key(key))
 }
 
@@ -251,7 +245,7 @@ impl Keyed {
     }
 
     /// Signs through two nodes while the third is cut off, which leaves them no other choice. Returns the refusal, if any.
-    async fn as_pair(&self, [on, other]: [NodeId; 2]) -> Result<Result<Vec<NodeId>, Refusal>, String> {
+    pub(super) async fn as_pair(&self, [on, other]: [NodeId; 2]) -> Result<Result<Vec<NodeId>, Refusal>, String> {
         let third = self.cluster.others(&[on, other]);
         let cut = || third.iter().for_each(|third| self.cluster.network.cut(on, *third));
         cut();
@@ -447,30 +441,6 @@ impl Keyed {
         Ok(())
     }
 
-    /// An ML-DSA holder begins no session that could exceed its cap on attempts, even after a crash.
-    async fn reach_the_cap(&self) -> Result<(), String> {
-        let row = private::version_uses(&self.key.core.key, self.key.core.version);
-        let set_counts = async |count: u64| {
-            for holder in self.cluster.members() {
-                self.write_private(holder, |batch| batch.put(Column::Private, row.clone(), encode(&count))).await?;
-            }
-            Ok::<_, String>(())
-        };
-        set_counts(ATTEMPTS_PER_VERSION - ATTEMPTS_PER_SIGNATURE).await?;
-        let on = self.any_member()?;
-        for signer in self.signers_through(on).await? {
-            if !self.client.warnings(signer).await?.iter().any(|warning| warning.contains("than is advised")) {
-                return Err(format!("node {signer} does not advise a rotation"));
-            }
-            self.cluster.restart(signer, self.cluster.crash(signer).await?).await?;
-            self.cluster.recover().await?;
-        }
-        match self.client.retry(async || self.ask(on, self.signing_request()).await).await? {
-            Err(refusal) if refusal.message.contains("as many signatures as is safe") => set_counts(0).await,
-            other => Err(format!("beyond the cap, the answer is {other:?}")),
-        }
-    }
-
     async fn revoke_in_a_session(&self, bug: Option<Bug>) -> Result<(), String> {
         let on = self.any_member()?;
         let contributions = || self.cluster.ledger.sessions(|seen| seen.contributions.clone());
@@ -495,7 +465,7 @@ impl Keyed {
         }
     }
 
-    async fn write_private(&self, on: NodeId, change: impl FnOnce(&mut Batch)) -> Result<(), String> {
+    pub(super) async fn write_private(&self, on: NodeId, change: impl FnOnce(&mut Batch)) -> Result<(), String> {
         let store = self.cluster.node(on)?.store;
         let mut batch = Batch::default();
         change(&mut batch);

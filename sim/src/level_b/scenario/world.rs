@@ -1,16 +1,17 @@
 //! What every scenario starts from, and the steps that many share.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use crate::level_b::cluster::Regime;
 use symbolon_protocol::certificate::KeyCertificate;
 use symbolon_protocol::id::{KeyId, NodeId};
 use symbolon_protocol::internal::strict::Strictness;
-use symbolon_protocol::request::{Action, KeyPolicy};
+use symbolon_protocol::request::{Action, KeyCommand, KeyPolicy, RosterPlan, Suite, VersionSelector};
+use symbolon_protocol::suite::KeySuite;
 
 use super::keys::until_healed;
 use crate::level_b::client::Client;
-use crate::level_b::cluster::{Cluster, Shape};
+use crate::level_b::cluster::{Cluster, Regime, Shape, name};
 use crate::level_b::environment::SharedRng;
 use crate::level_b::types::derive;
 
@@ -75,6 +76,28 @@ impl<K> World<K> {
         policy: KeyPolicy,
     ) -> Result<KeyCertificate, String> {
         self.client.create_key(self.any_member()?, name, threshold, policy).await
+    }
+
+    /// Creates the key `release` with a suite, by a request with these attributes, and waits until all know it.
+    pub(super) async fn create_with_suite(
+        &self,
+        suite: KeySuite,
+        plan: RosterPlan,
+        attributes: BTreeMap<String, String>,
+    ) -> Result<KeyCertificate, String> {
+        let on = self.any_member()?;
+        let policy = KeyPolicy::default();
+        let name = name("release")?;
+        let tags = BTreeMap::new();
+        let action =
+            Action::CreateKey { name, suite: Suite::Ed25519, plan, tags, expires_ms: None, policy, ceremony: None };
+        let command = KeyCommand::CreateWithSuite { suite, action };
+        let request =
+            || self.client.signed(command.clone().into(), None, VersionSelector::Active, &[], attributes.clone());
+        let view = self.client.generate(on, "release", request).await?;
+        let key = self.client.certified(on, &view).await?;
+        self.cluster.settle().await?;
+        Ok(key)
     }
 
     /// Refreshes a key, and waits until the whole roster has its new share.
