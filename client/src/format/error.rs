@@ -82,8 +82,8 @@ impl fmt::Display for FormatError {
             Self::UnknownSignature { length } => write!(
                 f,
                 "these {length} bytes are not a signature in a known form; give all of one, raw, in base64 or in hex, \
-                 or an SSH signature file (-----BEGIN SSH SIGNATURE-----). One of Ed25519 has 64 raw bytes, and one of \
-                 ML-DSA 2420, 3309 or 4627"
+                 without a prefix, or an SSH signature file (-----BEGIN SSH SIGNATURE-----). Once decoded, one of Ed25519 \
+                 has 64 bytes, and one of ML-DSA 2420, 3309 or 4627"
             ),
             Self::PrivateKey => f.write_str(
                 "this is a private key; give the public key instead (it is usually in FILE.pub; `ssh-keygen -y -f FILE` or \

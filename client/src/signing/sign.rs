@@ -128,7 +128,9 @@ impl Client {
     /// As [`Client::sign_digest`].
     pub async fn sign_digests(&self, key: &Name, digests: Vec<Vec<u8>>) -> Result<Signed, Error> {
         self.sign_as(Wanted::Digest, key, digests).await.map_err(|error| match error.code() {
-            ErrorCode::ApprovalNeeded => error.with_hint("a digest cannot be approved: sign the message itself"),
+            ErrorCode::ApprovalNeeded => error.with_hint(
+                "a digest cannot be approved: sign the message itself, or if that is too large, a list of checksums",
+            ),
             _ => error,
         })
     }

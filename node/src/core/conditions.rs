@@ -250,7 +250,7 @@ conditions! {
     KeyExpired = "key_expired", Degraded, "Condition", "key_dates", KeyExpired "", "run `symbolon key rotate KEY`";
     /// A key cannot be rotated automatically. The message names the cause.
     RotationStopped = "rotation_stopped", Risk, "Condition", "key_dates", ClusterWarning "rotation-stopped",
-        "take the step that the message names, or rotate by hand with `symbolon key rotate KEY`";
+        "take the step that `symbolon doctor` names for the cause";
     /// A key cannot be used until it is rotated.
     NeedsRotation = "needs_rotation", Degraded, "Condition", "keys", ClusterWarning "needs-rotation",
         "run `symbolon key rotate KEY`";

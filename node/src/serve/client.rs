@@ -327,10 +327,10 @@ impl Verifiable {
         Err(Refusal::new(ErrorCode::Unsupported, message))
     }
 
-    /// Refuses a key whose certificates all have such an extension. Shown none, the caller would blame the nodes.
+    /// Refuses an ML-DSA key to a caller that does not know the suite, and would show it as Ed25519.
     fn check_key(self, key: &KeyView) -> Result<(), Refusal> {
-        let certificates = key.versions.iter().filter_map(|version| version.certificate.as_ref());
-        certificates.map(|certificate| self.check_extensions(&certificate.core)).reduce(Result::or).unwrap_or(Ok(()))
+        let newest = key.versions.iter().rev().find_map(|version| version.certificate.as_ref());
+        newest.filter(|_| key.id.suite().is_ml_dsa()).map_or(Ok(()), |newest| self.check_extensions(&newest.core))
     }
 }
 

@@ -74,6 +74,7 @@ fn a_key_needs_the_setting_and_a_shape_and_is_never_refreshed() {
     sh.fails(5, "--enable ml-dsa", "symbolon key rotate k");
     sh.fails(2, "the setting `ml-dsa` is off", "symbolon key schedule k rotate --at 30d");
     sh.fails(2, "the setting `ml-dsa` is off", "symbolon key policy k --rotate-every 1y");
+    sh.run("symbolon key rotate --all --dry-run").exits(4).prints("the setting `ml-dsa` is off");
     let stopped = "key `filed`: automatic rotation has stopped: the setting `ml-dsa` is off";
     wait_until("the cause", PATIENCE, || sh.run("symbolon doctor 2>&1 || true").text().contains(stopped));
     assert_signs(&sh, "k");
@@ -142,7 +143,7 @@ fn a_large_file_is_signed_under_the_version_in_its_digest_and_damaged_files_are_
     }
 
     sh.ok("symbolon sign k - --prehash --ml-dsa-context c --out first.sig <large; head -c 64 /dev/urandom >mu");
-    sh.ok("symbolon key rotate --all --dry-run").says("if key `k` is an X.509 CA: version 1 of `k` stops signing CRLs");
+    sh.ok("symbolon key rotate --all --dry-run").says("if key `k` is an X.509 CA: its version stops signing CRLs");
     sh.ok("symbolon key rotate k; symbolon key export-public k --version 1 --out first.pem");
     sh.ok("symbolon verify k - first.sig --ml-dsa-context c <large").prints("version 1");
     sh.ok("symbolon verify k large first.sig --ml-dsa-context c --public-key first.pem");
@@ -155,6 +156,11 @@ fn a_large_file_is_signed_under_the_version_in_its_digest_and_damaged_files_are_
     // The pipe is full until `sign` has read the key, which is then rotated.
     sh.run("{ cat large; symbolon key rotate k >/dev/null; } | symbolon sign k - --prehash").exits(5);
 
+    let offline = "symbolon verify k large large.sig --public-key";
+    sh.ok(&format!("od -An -v -tx1 k.public >k.hex; {offline} k.hex; {offline} k.public"));
+    sh.fails(2, "of ml-dsa-44, and not of ml-dsa-65", &format!("{offline} k.hex --suite ml-dsa-65"));
+    sh.fails(2, "it has 32 bytes", &format!("head -n 2 k.hex >short.hex; {offline} short.hex --suite ml-dsa-44"));
+    sh.fails(2, "has 63 bytes", "head -c 63 mu | symbolon sign k - --digest --version 3");
     sh.fails(6, "ML-DSA 2420", "head -c 2000 large.sig >short.sig; symbolon verify k large short.sig");
     sh.fails(6, "of ml-dsa-44 have 2420", "head -c 3309 /dev/urandom >other.sig; symbolon verify k large other.sig");
     sh.fails(
@@ -235,8 +241,9 @@ async fn any_three_of_five_strict_nodes_sign_and_each_has_only_its_own_pieces() 
     }
     sh.ok("symbolon key create root --suite ml-dsa-44 --class master").says("shared 2 of 3").says("--threshold 3");
     sh.ok(r#"symbolon config show >cluster.toml
-        for class in master signing; do printf '[keys.%s]\nsuite = "ml-dsa-44"\nclass = "%s"\nbackup = false\n' $class $class; done >>cluster.toml
-        symbolon config apply cluster.toml; symbolon config plan cluster.toml"#);
+        for class in master signing; do printf '[keys.%s]\nsuite = "ml-dsa-44"\nclass = "%s"\nbackup = false\n' $class $class; done >>cluster.toml"#);
+    sh.run("symbolon config plan cluster.toml").exits(5).prints("# shared 2 of 3").prints("# shared 3 of 5");
+    sh.ok("symbolon config apply cluster.toml; symbolon config plan cluster.toml");
     let holders = |key| first_version(&sh, key)["holders"].as_array().unwrap().len();
     assert_eq!(["root", "master", "signing"].map(holders), [3, 3, 5]);
     (1..=2).for_each(|node| cluster.stop(node));
@@ -322,6 +329,7 @@ fn a_replacement_takes_the_seat_and_a_lost_one_is_counted() {
     let shown =
         sh.ok("symbolon key show k").prints("with the lost seats of node2, an attacker needs only 1 holder").text();
     assert!(!shown.contains("is closed"), "{shown}");
+    sh.ok("symbolon member list").says("ML-DSA keys stay a risk");
     let is_reported = || sh.run("symbolon status -o json || true").text().contains("ml_dsa_seats_lost");
     wait_until("the report of the lost seat", PATIENCE, is_reported);
     wait_until("a rotation", PATIENCE, || sh.run("symbolon key rotate --all --exposed").code == 0);

@@ -82,7 +82,7 @@ pub(super) fn parse_rsa_algorithm(name: &str) -> Option<(RsaScheme, RsaSize)> {
 
 /// Whether a key's algorithm is one of those that end in [`EXTERNAL_MU`].
 pub(super) fn takes_external_mu(key: &Key) -> bool {
-    key.suite().is_ml_dsa() && key.tag(EXTERNAL_MU_TAG).is_some()
+    key.suite().is_ml_dsa() && key.tag(EXTERNAL_MU_TAG) == Some("true")
 }
 
 pub(super) fn algorithm(key: &Key, version: KeyVersion) -> String {

@@ -9,7 +9,7 @@ use symbolon_protocol::payload::{PayloadRule, X509};
 
 use super::json;
 use crate::cli::common::context::Context;
-use crate::cli::common::out::Done;
+use crate::cli::common::out::{Done, first_of};
 use crate::cli::common::parse;
 
 #[derive(Debug, clap::Args)]
@@ -80,7 +80,6 @@ fn advice(key: &VerifiedKey) -> String {
 
 /// A key that may sign revocation lists.
 struct Authority {
-    name: Name,
     earlier: EarlierVersions,
     /// Whether its payload rule or a PKI mount shows that it is a CA's. Nothing records that `x509 root` used a key.
     is_known: bool,
@@ -105,16 +104,16 @@ impl Authority {
             }
             _ => return None,
         };
-        Some(Self { name: key.view.name.clone(), earlier: client.earlier_versions(key).await.ok()?, is_known })
+        Some(Self { earlier: client.earlier_versions(key).await.ok()?, is_known })
     }
+}
 
-    /// Most keys without a payload rule are no CA's, so they get only a note.
-    fn warn(&self, context: &Context, text: &str) {
-        if self.is_known {
-            context.out.warn(text);
-        } else {
-            context.out.note(&format!("if key `{}` is an X.509 CA: {text}", self.name));
-        }
+/// Most keys without a payload rule are no CA's, so they share one note.
+fn note_if_authority(context: &Context, keys: &[Name], text: &str) {
+    match keys {
+        [] => {}
+        [key] => context.out.note(&format!("if key `{key}` is an X.509 CA: {text}")),
+        _ => context.out.note(&format!("for each X.509 CA among the keys {}: {text}", first_of(keys.iter()))),
     }
 }
 
@@ -135,7 +134,12 @@ pub(super) fn warn_of_early_expiry(context: &Context, key: &VerifiedKey, grace_m
 
 /// Warns if the version of a CA that a rotation has replaced signs no revocation lists. `key` was read before it.
 pub(crate) async fn warn_of_rotated_authority(context: &Context, client: &Client, key: &VerifiedKey) {
-    let Some((authority, before)) = Authority::of(client, key).await.zip(key.view.current) else { return };
+    note_rotated(context, warn_if_known_authority(context, client, key).await.as_slice());
+}
+
+/// As [`warn_of_rotated_authority`], but returns the name of a key that only may be a CA's, for [`note_rotated`].
+pub(super) async fn warn_if_known_authority(context: &Context, client: &Client, key: &VerifiedKey) -> Option<Name> {
+    let (authority, before) = Authority::of(client, key).await.zip(key.view.current)?;
     if let Some(rule) = authority.earlier.rule.filter(|_| authority.earlier.covers(before, now_ms())) {
         warn_of_early_expiry(context, key, key.view.policy.grace_ms, rule.duration_ms);
     } else if authority.is_known {
@@ -146,28 +150,38 @@ pub(crate) async fn warn_of_rotated_authority(context: &Context, client: &Client
             advice(key)
         ));
     } else {
-        let rule = "`key policy --earlier-versions-sign`";
-        authority.warn(
-            context,
-            &format!("version {before} can no longer sign CRLs; reissue its certificates, and see {rule}"),
-        );
+        return Some(key.view.name.clone());
     }
+    None
 }
 
-/// As [`warn_of_rotated_authority`], for a rotation that is only planned, or whose version is still being generated.
-pub(crate) async fn warn_of_coming_rotation(context: &Context, client: &Client, key: &VerifiedKey) {
-    let Some((authority, before)) = Authority::of(client, key).await.zip(key.view.current) else { return };
-    match authority.earlier.rule {
-        Some(rule) => warn_of_early_expiry(context, key, key.view.policy.grace_ms, rule.duration_ms),
-        None => authority.warn(
-            context,
-            &format!(
+/// Says what the rotation of these keys has done, if they are CAs'.
+pub(super) fn note_rotated(context: &Context, keys: &[Name]) {
+    let text = "its previous version can no longer sign CRLs; reissue its certificates, and see `key policy --earlier-versions-sign`";
+    note_if_authority(context, keys, text);
+}
+
+/// As [`warn_of_rotated_authority`], for rotations that are only planned, or whose versions are still being generated.
+pub(crate) async fn warn_of_coming_rotations(
+    context: &Context,
+    client: &Client,
+    keys: impl IntoIterator<Item = &VerifiedKey>,
+) {
+    let mut possible = Vec::new();
+    for key in keys {
+        let Some((authority, before)) = Authority::of(client, key).await.zip(key.view.current) else { continue };
+        match authority.earlier.rule {
+            Some(rule) => warn_of_early_expiry(context, key, key.view.policy.grace_ms, rule.duration_ms),
+            None if authority.is_known => context.out.warn(&format!(
                 "version {before} of `{}` stops signing CRLs once the new version is active; before that, run {}",
                 key.view.name,
                 advice(key)
-            ),
-        ),
+            )),
+            None => possible.push(key.view.name.clone()),
+        }
     }
+    let text = "its version stops signing CRLs once the new one is active; before that, see `key policy --earlier-versions-sign`";
+    note_if_authority(context, &possible, text);
 }
 
 /// Says, while there is still time, that a rotation would end a CA's revocation lists.
@@ -182,10 +196,10 @@ pub(crate) async fn note_missing_rule(context: &Context, client: &Client, key: &
 
 /// Warns if an automatic rotation would end the CRLs of a CA.
 pub(super) async fn warn_of_automatic_rotation(context: &Context, client: &Client, key: &VerifiedKey) {
-    if let Some(authority) = Authority::of(client, key).await.filter(|authority| authority.earlier.rule.is_none()) {
-        authority.warn(
-            context,
-            &format!("an automatic rotation ends the CRLs of this CA's certificates: run {}", advice(key)),
-        );
+    let text = format!("an automatic rotation ends the CRLs of this CA's certificates: run {}", advice(key));
+    match Authority::of(client, key).await.filter(|authority| authority.earlier.rule.is_none()) {
+        Some(authority) if authority.is_known => context.out.warn(&text),
+        Some(_) => note_if_authority(context, std::slice::from_ref(&key.view.name), &text),
+        None => {}
     }
 }

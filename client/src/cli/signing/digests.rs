@@ -41,13 +41,16 @@ impl<'a> DigestFile<'a> {
 
     /// The digest as μ. The output of `sha512sum` has the same length, and its signature would verify for no file.
     pub(super) fn mu(self) -> Done<Vec<u8>> {
-        if self.digest.len() == MU_BYTES && !self.is_checksum_line {
-            return Ok(self.digest);
-        }
-        let message = format!(
-            "the digest of ML-DSA is μ, and not SHA-2: {} must hold only its {MU_BYTES} bytes",
-            self.path.display()
-        );
+        let path = self.path.display();
+        let message = match self.digest.len() {
+            _ if self.is_checksum_line => {
+                format!("{path} is a line of checksums, but the digest of ML-DSA is μ, and not SHA-2")
+            }
+            MU_BYTES => return Ok(self.digest),
+            length => format!(
+                "{path} has {length} bytes, and not those of μ: {MU_BYTES}, raw or as one line of hexadecimal digits"
+            ),
+        };
         usage(message, "give the file itself, without --digest; `sign --prehash` takes one of any size")
     }
 }

@@ -4,7 +4,9 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use symbolon_client::format::FormatError;
-use symbolon_client::format::any::{AnySignature, has_ml_dsa_length, parse_any_public, parse_any_signature};
+use symbolon_client::format::any::{
+    AnySignature, from_spki_der, has_ml_dsa_length, parse_any_public, parse_any_signature,
+};
 use symbolon_client::verify::{
     any_digest_signer, any_signed_bytes, any_signer, ml_dsa_digest, ml_dsa_signer, taproot_signer, verifies,
     verifies_any_digest,
@@ -37,7 +39,7 @@ pub(crate) struct GivenKey {
     /// Verify offline with this public key: hexadecimal digits or a file
     #[arg(long, value_name = "KEY|FILE")]
     public_key: Option<String>,
-    /// Suite of a --public-key that is hexadecimal or raw [default: ed25519]
+    /// Suite of a --public-key that is hexadecimal or raw [default: ed25519, or ML-DSA by its length]
     #[arg(long, requires = "public_key", value_parser = parse::suite)]
     suite: Option<KeySuite>,
 }
@@ -47,6 +49,9 @@ impl GivenKey {
     pub(crate) fn read_as(&self, default: KeySuite) -> Done<Option<VerifyingKey>> {
         let read = |text: &str| {
             read_public_key(text, |bytes| {
+                if let Some(key) = self.bare_ml_dsa(bytes) {
+                    return key;
+                }
                 let is_bare = hex::decode(bytes.trim_ascii()).is_ok() && self.suite.is_none();
                 let advice =
                     if is_bare { format!("; it is read as {default} unless --suite is given") } else { String::new() };
@@ -56,16 +61,46 @@ impl GivenKey {
         };
         self.public_key.as_deref().map(read).transpose()
     }
+
+    /// Reads hexadecimal or raw bytes as an ML-DSA key, if their length or --suite says so.
+    fn bare_ml_dsa(&self, input: &[u8]) -> Option<Result<VerifyingKey, String>> {
+        let bytes = match symbolon_files::text::decode(input) {
+            Ok(text) => hex::decode(String::from_iter(text.split_whitespace())).ok()?,
+            Err(_) => input.to_vec(),
+        };
+        let mut suites = KeySuite::KNOWN.iter().filter(|suite| suite.is_ml_dsa());
+        match (suites.find_map(|suite| VerifyingKey::from_bytes(*suite, &bytes).ok()), self.suite) {
+            (Some(key), Some(suite)) if key.suite() != suite => {
+                Some(Err(format!("it has the length of a key of {}, and not of {suite}", key.suite())))
+            }
+            (Some(key), _) => Some(Ok(key)),
+            (None, Some(suite))
+                if let Algorithm::MlDsa(level) = suite.spec().algorithm
+                    && from_spki_der(input).is_none() =>
+            {
+                Some(Err(format!(
+                    "it has {} bytes, and a key of {suite} has {}",
+                    bytes.len(),
+                    level.public_key_bytes()
+                )))
+            }
+            (None, _) => None,
+        }
+    }
 }
 
 /// Why a public key cannot be used. The library's words for these errors are about Ed25519.
 fn unusable(error: &FormatError) -> String {
     let what = match error {
         FormatError::UnknownPublicKey { length } => format!("these {length} bytes are no public key in a known form"),
-        FormatError::NotEd25519 { found } => format!("this is {found}, which is damaged or of no suite of Symbolon"),
+        FormatError::NotEd25519 { found } => {
+            format!("it is cut short, damaged, or of no suite of Symbolon (it reads as {found})")
+        }
         other => return other.to_string(),
     };
-    format!("{what}; give a whole file as `symbolon key export-public` writes it, with --suite if it is raw")
+    format!(
+        "{what}; give a whole file as `symbolon key export-public` writes it, with its --suite if it is hexadecimal or raw"
+    )
 }
 
 #[derive(Debug, clap::Args)]
@@ -112,7 +147,10 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
             Content::Digests(all) => all.iter().any(|digest| verifies_any_digest(&key, digest, &parsed.bytes)),
         };
         if !is_valid {
-            return no_match(&args, &format!("the given public key, read as {}{}", key.suite(), advice(key.suite())));
+            return no_match(
+                &args,
+                &format!("the given public key, read as {}{}", key.suite(), advice(&args, key.suite())),
+            );
         }
         return print_verdict(context, &args, &parsed, &key, None);
     }
@@ -129,7 +167,7 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
         (Content::Digests(all), _) => all.iter().find_map(|digest| any_digest_signer(&key, digest, &parsed.bytes)),
     };
     let Some(signer) = signer else {
-        let advice = advice(key.suite());
+        let advice = advice(&args, key.suite());
         return no_match(&args, &format!("any certified version of key `{}`{advice}", args.key));
     };
     check_named(&parsed, &signer.public_key)?;
@@ -140,10 +178,10 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
 }
 
 /// What else a signature of this suite depends on.
-const fn advice(suite: KeySuite) -> &'static str {
+const fn advice(args: &Args, suite: KeySuite) -> &'static str {
     match suite {
         KeySuite::Bip340 => "; --taproot must be as it was for `sign`",
-        _ if suite.is_ml_dsa() => "; --ml-dsa-context must be as it was for `sign`",
+        _ if suite.is_ml_dsa() && !args.digest => "; --ml-dsa-context must be as it was for `sign`",
         _ => "",
     }
 }

@@ -353,7 +353,7 @@ fn escrow(evidence: &Evidence) -> Vec<Option<Finding>> {
 fn resilience(evidence: &Evidence) -> Vec<Option<Finding>> {
     let is_tight =
         |key: &Key| !key.is_log_key() && key.in_use().any(|version| version.holders.len() <= version.threshold);
-    let has_fixed_shape = |key: &Key| key.suite().spec().has_holder_keys || !key.suite().spec().is_refreshable;
+    let has_fixed_shape = |key: &Key| key.suite().spec().has_fixed_shape();
     let lacks_reachable =
         |version: &Version| version.holders.intersection(&evidence.reachable).count() <= version.threshold;
     let reason =

@@ -129,9 +129,10 @@ impl Client {
         }
         let mut key = NewKey::new(self.plan_rotation(old, &PlanOptions::default()).await?);
         if suite.is_ml_dsa() {
+            let verb = if old.suite().spec().has_fixed_shape() { "rotate" } else { "reshare" };
             let hint = format!(
-                "a successor has the same holders: first give it such a shape, with `symbolon key reshare {predecessor} \
-                 --roster NODE,... --threshold COUNT`"
+                "a successor has the same holders, so first change those of `{predecessor}`: `symbolon key {verb} \
+                 {predecessor} --roster NAMES --threshold COUNT`"
             );
             ml_dsa::check_shape(key.plan.threshold, key.plan.roster.len())
                 .map_err(|refusal| Error::from(refusal).with_hint(hint))?;

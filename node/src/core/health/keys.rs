@@ -94,9 +94,11 @@ impl KeyHealth {
             self.write_margins.iter().filter(move |(_, margin)| wanted(*margin)).map(|(key, _)| key.clone())
         };
         let stopped = self.stopped_rotating.iter().map(|(obstacle, keys)| {
+            let told = obstacle.explanation();
             let problem =
-                Problem::new(Condition::RotationStopped, format!("automatic rotation has stopped: {obstacle}"));
-            Problem { subject: format!("{obstacle:?}"), ..problem }.of_keys(keys.iter().cloned())
+                Problem::new(Condition::RotationStopped, format!("automatic rotation has stopped: {}", told.cause));
+            Problem { subject: told.alarm.to_owned(), advice: told.advice.to_owned(), ..problem }
+                .of_keys(keys.iter().cloned())
         });
         let shared = [
             Problem::new(Condition::KeysBelowThreshold, "too few holders can serve: the key cannot be used")

@@ -198,9 +198,12 @@ impl KeySuite {
         if self.signs(payload_type) {
             return Ok(());
         }
-        let others: Vec<_> = Self::ALL.into_iter().filter(|suite| suite.signs(payload_type)).map(Self::name).collect();
-        let message =
-            format!("suite {self} cannot sign `{payload_type}`: use a key with suite {}", others.join(" or "));
+        let others =
+            Vec::from_iter(Self::KNOWN.iter().filter(|suite| suite.signs(payload_type)).map(|suite| suite.name()));
+        let message = format!(
+            "suite {self} cannot sign `{payload_type}`: use a key with one of the suites {}",
+            others.join(", ")
+        );
         Err(Refusal::new(ErrorCode::InvalidArgument, message))
     }
 

@@ -40,6 +40,14 @@ pub struct SuiteSpec {
     pub(super) verifier: &'static dyn Verifier,
 }
 
+impl SuiteSpec {
+    /// Whether a version keeps its threshold and its number of holders, so that only a rotation changes them.
+    #[must_use]
+    pub const fn has_fixed_shape(&self) -> bool {
+        self.has_holder_keys || !self.is_refreshable
+    }
+}
+
 /// A signature algorithm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Algorithm {

@@ -1,11 +1,8 @@
 //! What keeps the cluster from rotating a key by itself, which it does on the holders of the current version.
 
-use std::fmt;
-
 use super::degraded::Placement;
 use super::{current, generation, post_quantum};
 use crate::base::error::ErrorCode;
-use crate::base::limits;
 use crate::base::table::{StoreFault, Tables};
 use crate::model::roster::RosterPlan;
 use crate::model::settings::Setting;
@@ -15,7 +12,7 @@ use crate::state::records::{self, KeyRecord, VersionRecord};
 use crate::state::rules::Rules;
 use crate::state::{Stop, refuse};
 
-/// Why a key's next version cannot be generated without a client's help. It is displayed with the way out.
+/// Why a key's next version cannot be generated without a client's help.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RotationObstacle {
     /// The key has as many versions as automatic rotation makes.
@@ -32,29 +29,55 @@ pub enum RotationObstacle {
     EmptySeat,
 }
 
-impl fmt::Display for RotationObstacle {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::TooManyVersions => {
-                return write!(f, "it has {} versions; rotate it by hand, or move to a new key", limits::SCHEDULED_VERSIONS);
-            }
-            Self::RsaShape => {
-                "its holders cannot generate an RSA version; reshare it to 2t-1 or more nodes, with a threshold t of at most 4"
-            }
-            Self::MlDsaSetting => "the setting `ml-dsa` is off; run `symbolon cluster settings --enable ml-dsa`",
-            Self::MlDsaShape => {
-                "it is not shared 2 of 3 or 3 of 5; refill its seats, or rotate it once with --roster and --threshold"
-            }
-            Self::QuantumThreshold => {
-                "its holders are too few for its quantum threshold; refill its seats, or rotate it once with \
-                 --quantum-threshold"
-            }
-            Self::EmptySeat => "a seat is empty; refill it with `symbolon key reshare KEY --roster NODE,...`",
-        })
-    }
+/// What people are told about a [`RotationObstacle`].
+#[derive(Debug, Clone, Copy)]
+pub struct Explanation {
+    /// The end of its alarm's name.
+    pub alarm: &'static str,
+    /// What is wrong.
+    pub cause: &'static str,
+    /// The way out, with `KEY` for the key's name.
+    pub advice: &'static str,
 }
 
 impl RotationObstacle {
+    /// Its cause and the way out.
+    #[must_use]
+    pub const fn explanation(self) -> Explanation {
+        match self {
+            Self::TooManyVersions => Explanation {
+                alarm: "",
+                cause: "it has too many versions",
+                advice: "move to a new key, or rotate by hand with `symbolon key rotate KEY`",
+            },
+            Self::RsaShape => Explanation {
+                alarm: "rsa-shape",
+                cause: "its holders cannot generate an RSA version",
+                advice: "reshare it to 2t-1 or more nodes, with a threshold t of at most 4",
+            },
+            Self::MlDsaSetting => Explanation {
+                alarm: "ml-dsa-setting",
+                cause: "the setting `ml-dsa` is off",
+                advice: "run `symbolon cluster settings --enable ml-dsa`",
+            },
+            Self::MlDsaShape => Explanation {
+                alarm: "ml-dsa-shape",
+                cause: "it is not shared 2 of 3 or 3 of 5",
+                advice: "refill its seats, or run `symbolon key rotate KEY` once with --roster and --threshold",
+            },
+            Self::QuantumThreshold => Explanation {
+                alarm: "quantum-threshold",
+                cause: "its holders are too few for its quantum threshold",
+                advice: "refill its seats, or run `symbolon key rotate KEY` once with --quantum-threshold",
+            },
+            Self::EmptySeat => Explanation {
+                alarm: "empty-seat",
+                cause: "a seat is empty",
+                advice: "refill it with `symbolon key reshare KEY --roster NAMES`",
+            },
+        }
+    }
+
     /// What has stopped the automatic rotation of a key whose current version is active. `None` also for a key without
     /// a rotation interval.
     ///
@@ -111,7 +134,12 @@ pub(crate) fn check_can_rotate_later(tables: &impl Tables, key: &KeyRecord) -> R
     match RotationObstacle::to_generation(tables, key, &version)? {
         None | Some(RotationObstacle::EmptySeat) => Ok(()),
         Some(obstacle) => {
-            refuse(ErrorCode::InvalidArgument, format!("key `{}` cannot be rotated by schedule: {obstacle}", key.name))
+            let Explanation { cause, advice, .. } = obstacle.explanation();
+            let advice = advice.replace("KEY", key.name.as_str());
+            refuse(
+                ErrorCode::InvalidArgument,
+                format!("key `{}` cannot be rotated by schedule: {cause}; {advice}", key.name),
+            )
         }
     }
 }

@@ -22,6 +22,7 @@ use symbolon_protocol::state::secrets::DEFAULT_KEY;
 use super::key_changes::{self, DeletionEdit, RuleChange, deletion_facts, earlier_facts};
 use super::strictness::Direction;
 use super::{Change, NewKey, Restrictions, Step, Work};
+use crate::cli::common::ml_dsa::never_refreshed;
 use crate::cli::common::parse;
 use crate::cli::common::seats;
 use crate::cli::config::cluster::{Cluster, policy_section};
@@ -171,9 +172,7 @@ impl Planner<'_> {
         let purpose = kind.purpose();
         let policy = self.policy(stated, place, kind, None)?;
         let holders = self.holders(stated, place, &policy, kind.suite())?;
-        if kind.suite().is_ml_dsa() {
-            self.check_ml_dsa(&holders, place)?;
-        }
+        let ml_dsa = if kind.suite().is_ml_dsa() { self.ml_dsa_outcome(&holders, place)? } else { Vec::new() };
         let is_default = purpose.can_be_post_quantum() && self.settings.contains(&Setting::PostQuantum);
         let quantum_threshold = quantum_threshold(stated, place, purpose)?;
         let is_post_quantum = stated.post_quantum.unwrap_or(is_default || quantum_threshold.is_some());
@@ -211,7 +210,7 @@ impl Planner<'_> {
         let earlier_facts = earlier.map(|rule| earlier_facts(Some(rule))).unwrap_or_default();
         let outcome =
             if is_post_quantum { self.outcome(purpose, &holders, quantum_threshold, place)? } else { Vec::new() };
-        let all = [facts(&section), deletion_facts(options.deletion), earlier_facts, outcome].concat();
+        let all = [facts(&section), deletion_facts(options.deletion), earlier_facts, outcome, ml_dsa].concat();
         let change = Change::new(Difference::of_facts("key", &name, None, Some(all)), Restrictions::Kept);
         let tags = stated.tags.clone().unwrap_or_default();
         let key = NewKey { name, kind, holders, tags, policy, options, custody, earlier };
@@ -238,12 +237,14 @@ impl Planner<'_> {
         Ok(seats::outcome(needed, strictness).map(|line| format!("# {line}")).into())
     }
 
-    /// Refuses a new ML-DSA key that the cluster would refuse.
-    fn check_ml_dsa(&self, holders: &PlanOptions, place: &Place) -> Checked<()> {
+    /// The shape of a new ML-DSA key, as comments, unless the cluster would refuse the key.
+    fn ml_dsa_outcome(&self, holders: &PlanOptions, place: &Place) -> Checked<Vec<String>> {
         if !self.settings.contains(&Setting::MlDsa) {
             return place.at("suite").refuse("ML-DSA keys need the setting `ml-dsa`");
         }
-        place.admit(self.shape(holders).map_or(Ok(()), |(threshold, count)| check_shape(threshold, count)))
+        let Some((threshold, count)) = self.shape(holders) else { return Ok(Vec::new()) };
+        place.admit(check_shape(threshold, count))?;
+        Ok(vec![format!("# shared {threshold} of {count}, and {}", never_refreshed(threshold))])
     }
 
     /// The threshold of a new key, and the number of its holders.

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use futures::stream::{self, StreamExt as _};
+use symbolon_client::settings::Setting;
 use symbolon_client::{
     Client, Error, KeyClass, KeyOrigin, KeyPurpose, KeySuite, Name, PlanOptions, QuantumThreshold, RotateOptions,
     VerifiedKey, now_ms,
@@ -12,6 +13,8 @@ use symbolon_client::{
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::fresh::Enforced;
 use symbolon_protocol::id::{Digest, KeyVersion};
+use symbolon_protocol::internal::RotationObstacle;
+use symbolon_protocol::internal::ml_dsa::check_shape;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::request::{Action, AsCommand as _, Command, KeyCommand};
 use symbolon_protocol::state::proposals::ProposalState;
@@ -149,8 +152,11 @@ impl Settings {
         Ok(unless(is_done).filter(|_| key.purpose().can_be_post_quantum()))
     }
 
-    /// Why a key's next version cannot have the quantum threshold that is asked for, or that it inherits.
+    /// Why a key's next version cannot be generated on the holders of its current one.
     async fn obstacle(self, client: &Client, key: &VerifiedKey) -> Option<String> {
+        if key.suite().is_ml_dsa() {
+            return ml_dsa_obstacle(client, key).await;
+        }
         let core = &key.any_current().filter(|_| key.purpose().can_be_post_quantum())?.core;
         let inherited = core.seats().and_then(|_| core.holders_needed().to_attack_without_curve.try_into().ok());
         let wanted = self.options.quantum_threshold.or(inherited.map(QuantumThreshold::Holders))?;
@@ -181,6 +187,18 @@ impl Settings {
             (None, _) => self.goal != Goal::PostQuantum || is_default,
         }
     }
+}
+
+/// The rotation itself reports whatever cannot be read here.
+async fn ml_dsa_obstacle(client: &Client, key: &VerifiedKey) -> Option<String> {
+    let obstacle = if client.settings().await.ok()?.contains(&Setting::MlDsa) {
+        let plan = client.plan_rotation(key, &PlanOptions::default()).await.ok()?;
+        check_shape(plan.threshold, plan.roster.len()).err().map(|_| RotationObstacle::MlDsaShape)?
+    } else {
+        RotationObstacle::MlDsaSetting
+    };
+    let told = obstacle.explanation();
+    Some(format!("{}; {}", told.cause, told.advice.replace("KEY", key.view.name.as_str())))
 }
 
 pub(super) async fn run(context: &Context, many: Many, options: RotateOptions) -> Done {
@@ -243,10 +261,8 @@ pub(super) async fn run(context: &Context, many: Many, options: RotateOptions) -
         }
     }
     if many.dry_run {
-        let pending = BTreeSet::from_iter(plan.iter().filter(|(_, step)| *step == Step::Pending).map(|(name, _)| name));
-        for key in found.iter().filter(|key| pending.contains(&key.view.name)) {
-            earlier::warn_of_coming_rotation(context, &client, key).await;
-        }
+        let pending = keys_at(&found, &plan, |step| *step == Step::Pending);
+        earlier::warn_of_coming_rotations(context, &client, pending).await;
     } else {
         for (_, step) in &plan {
             if let Step::Waiting(proposal) = step {
@@ -262,10 +278,8 @@ pub(super) async fn run(context: &Context, many: Many, options: RotateOptions) -
     }
     let mut secrets = None;
     if goal == Goal::Unexposed {
-        let is_rotated = |key: &&VerifiedKey| {
-            plan.iter().any(|(name, step)| *name == key.view.name && matches!(step, Step::Done(_)))
-        };
-        let rotated = BTreeSet::from_iter(found.iter().filter(is_rotated).map(|key| key.view.id));
+        let rotated = keys_at(&found, &plan, |step| matches!(step, Step::Done(_)));
+        let rotated = BTreeSet::from_iter(rotated.iter().map(|key| key.view.id));
         secrets = Some(rewrap::of_keys(context, &client, &rotated, many.dry_run).await);
     }
     // A failure with the secrets must not hide what became of the keys.
@@ -276,11 +290,18 @@ pub(super) async fn run(context: &Context, many: Many, options: RotateOptions) -
     finish(context, &plan, settings, secrets).and(failure)
 }
 
+/// Those of the keys whose step in the plan is wanted.
+fn keys_at<'a>(keys: &'a [VerifiedKey], plan: &[(Name, Step)], is_wanted: fn(&Step) -> bool) -> Vec<&'a VerifiedKey> {
+    let names = BTreeSet::from_iter(plan.iter().filter(|(_, step)| is_wanted(step)).map(|(name, _)| name));
+    keys.iter().filter(|key| names.contains(&key.view.name)).collect()
+}
+
 /// Rotates what is pending, so many at once. A failure stops nothing.
 async fn work(context: &Context, client: &Client, plan: &mut [(Name, Step)], settings: Settings, parallel: usize) {
     let pending = plan.iter_mut().filter(|(_, step)| *step == Step::Pending);
     let rotations = pending.map(|(name, step)| async move {
-        let done = rotate(context, client, name, settings).await;
+        let mut possible_authority = None;
+        let done = rotate(context, client, name, settings, &mut possible_authority).await;
         *step = done.unwrap_or_else(|error| {
             let may_degrade = error.code() == ErrorCode::RosterUnreachable && error.hint().contains("--allow-degraded");
             let hint = if may_degrade { "; see --allow-degraded" } else { "" };
@@ -290,11 +311,20 @@ async fn work(context: &Context, client: &Client, plan: &mut [(Name, Step)], set
         let (state, _, reason) = step.summary();
         let why = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
         context.out.note(&format!("key {name} {state}{why}"));
+        possible_authority
     });
-    stream::iter(rotations).buffer_unordered(parallel).collect::<()>().await;
+    let rotated: Vec<_> = stream::iter(rotations).buffer_unordered(parallel).collect().await;
+    earlier::note_rotated(context, &Vec::from_iter(rotated.into_iter().flatten()));
 }
 
-async fn rotate(context: &Context, client: &Client, name: &Name, settings: Settings) -> Result<Step, Error> {
+/// Sets `possible_authority` if the rotated key may be that of a CA.
+async fn rotate(
+    context: &Context,
+    client: &Client,
+    name: &Name,
+    settings: Settings,
+    possible_authority: &mut Option<Name>,
+) -> Result<Step, Error> {
     // While it waited for its turn somebody else may have rotated it.
     let key = client.peek_key(name).await?;
     match settings.step(client, &key).await? {
@@ -315,7 +345,7 @@ async fn rotate(context: &Context, client: &Client, name: &Name, settings: Setti
         Err(error) => return error.proposal().map(Step::Waiting).ok_or(error),
     };
     advice::warn_left_behind(context, &key, (&created.key, created.version));
-    earlier::warn_of_rotated_authority(context, client, &key).await;
+    *possible_authority = earlier::warn_if_known_authority(context, client, &key).await;
     seats::advise(&context.out, &created.key, created.version, settings.options.quantum_threshold);
     if settings.goal != Goal::Unexposed {
         advice::next_step(&key, &created).iter().for_each(|advice| context.out.note(advice));
@@ -371,7 +401,9 @@ fn finish(
         context.out.table(&["KEY", "ROTATION", "VERSION", "REASON"], rows.collect())?;
         let waiting = if waiting > 0 { format!("{waiting} waiting for approvals, ") } else { String::new() };
         context.out.line(&format!("{done} done, {waiting}{failed} failed, {pending} pending, {skipped} skipped"))?;
-        secrets.into_iter().try_for_each(|moved| rewrap::print(context, moved.document))?;
+        if let Some(Moved { document, .. }) = secrets.filter(|moved| !moved.document.versions.is_empty()) {
+            rewrap::print(context, document)?;
+        }
     }
     if goal == Goal::Unexposed && done > 0 {
         context

@@ -100,7 +100,7 @@ pub(super) async fn rotate(context: &Context, args: Rotate) -> Done {
     if args.rsa.no_wait {
         let pending = client.begin_rsa_rotation(&name, plan, rotation).await?;
         warn_left_behind(context, &key, (&client.peek_key(&name).await?, pending.version));
-        earlier::warn_of_coming_rotation(context, &client, &key).await;
+        earlier::warn_of_coming_rotations(context, &client, [&key]).await;
         return generation::leave(context, &client, &name, pending).await;
     }
     let started = Instant::now();
