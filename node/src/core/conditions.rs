@@ -301,6 +301,8 @@ pub(crate) struct Problem {
     /// What is wrong, without the names of keys, which not every reader may see.
     pub(crate) detail: String,
     pub(crate) advice: String,
+    /// The advice with `KEY` in place of a key's name, for events.
+    pub(crate) general_advice: &'static str,
     /// How `doctor` grades it.
     pub(crate) level: Level,
     pub(crate) node: Option<NodeId>,
@@ -320,6 +322,7 @@ impl Problem {
             condition,
             detail: detail.into(),
             advice: advice.to_owned(),
+            general_advice: advice,
             level: if impact >= Impact::NotReady { Level::Failure } else { Level::Warning },
             node: None,
             keys: BTreeSet::new(),
@@ -331,6 +334,11 @@ impl Problem {
 
     pub(crate) fn on(self, node: NodeId, name: &str) -> Self {
         Self { node: Some(node), advice: self.advice.replace("NODE", name), subject: name.to_owned(), ..self }
+    }
+
+    /// With other advice than that of its condition.
+    pub(crate) fn advising(self, advice: &'static str) -> Self {
+        Self { advice: advice.to_owned(), general_advice: advice, ..self }
     }
 
     /// None without keys.
@@ -372,7 +380,7 @@ impl Problem {
     }
 
     pub(crate) fn into_alarm(self) -> Alarm {
-        let Spec { alarm: (kind, prefix), advice, .. } = self.condition.spec();
+        let Spec { alarm: (kind, prefix), .. } = self.condition.spec();
         let subject = if self.is_cause() { "" } else { &self.subject };
         let about = Vec::from_iter([prefix, subject].into_iter().filter(|part| !part.is_empty())).join("/");
         let says = match kind {
@@ -382,7 +390,7 @@ impl Problem {
                 // Its counts are those of the whole cluster.
                 let has_counts = self.condition == Condition::NoBackup && self.subject.is_empty();
                 let detail = if has_counts { "no backup of the latest state".to_owned() } else { self.detail };
-                Cause::new("", detail, advice.replace("NODE", &self.subject)).to_string()
+                Cause::new("", detail, self.general_advice.replace("NODE", &self.subject)).to_string()
             }
             Kind::ClusterWarning => self.to_cause().to_string(),
             // Other kinds of events have their own advice.

@@ -97,8 +97,7 @@ impl KeyHealth {
             let told = obstacle.explanation();
             let problem =
                 Problem::new(Condition::RotationStopped, format!("automatic rotation has stopped: {}", told.cause));
-            Problem { subject: told.alarm.to_owned(), advice: told.advice.to_owned(), ..problem }
-                .of_keys(keys.iter().cloned())
+            Problem { subject: told.alarm.to_owned(), ..problem.advising(told.advice) }.of_keys(keys.iter().cloned())
         });
         let shared = [
             Problem::new(Condition::KeysBelowThreshold, "too few holders can serve: the key cannot be used")

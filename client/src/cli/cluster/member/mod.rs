@@ -469,7 +469,7 @@ async fn list(context: &Context) -> Done {
         .map(|gone| vec![gone.id.to_string(), gone.name, gone.when, gone.leaked.to_string(), gone.open.to_string()]);
     out.table(&["ID", "FORMER NODE", "LEFT", "SHARES IT KEPT", "STILL A RISK"], rows.collect())?;
     if has_lost_shares {
-        out.note("lost shares of post-quantum and ML-DSA keys stay a risk, and are not counted here: `symbolon doctor` names those keys");
+        out.note("lost shares of post-quantum and ML-DSA keys stay a risk, whatever STILL A RISK says: `symbolon doctor` names those keys");
     }
     Ok(())
 }

@@ -208,6 +208,12 @@ fn alarms_keep_their_released_names() {
 }
 
 #[test]
+fn the_alarm_of_a_stopped_rotation_has_the_advice_for_its_cause_without_the_key() {
+    let alarm = format!("{:?}", problem(Condition::RotationStopped).into_alarm());
+    assert!(alarm.contains("a seat is empty") && alarm.contains("symbolon key reshare KEY"), "{alarm}");
+}
+
+#[test]
 fn an_alarm_is_not_over_when_it_gets_worse() {
     let mut alarms = Alarms::default();
     let mut now_ms = 0;
