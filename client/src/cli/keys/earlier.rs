@@ -180,7 +180,7 @@ pub(crate) async fn warn_of_coming_rotations(
             None => possible.push(key.view.name.clone()),
         }
     }
-    let text = "its version stops signing CRLs once the new one is active; before that, see `key policy --earlier-versions-sign`";
+    let text = "its version stops signing CRLs once the new version is active; before that, see `key policy --earlier-versions-sign`";
     note_if_authority(context, &possible, text);
 }
 
