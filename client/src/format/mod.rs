@@ -187,6 +187,7 @@ mod tests {
         let unknown = parse_signature(b"nonsense").unwrap_err();
         assert_eq!(unknown, FormatError::UnknownSignature { length: 8 });
         assert!(unknown.to_string().contains("8 bytes"));
-        assert!(unknown.to_string().contains("base64 (88 characters)"));
+        assert!(unknown.to_string().contains("raw, in base64 or in hex"));
+        assert!(unknown.to_string().contains("one of Ed25519 has 64 bytes"));
     }
 }
