@@ -67,7 +67,7 @@ def test_outside_verifiers_and_symbolon_verify_each_other(cluster, openssl, name
     public = load_pem_public_key(pem.read_bytes())
     assert isinstance(public, getattr(mldsa, f"MLDSA{level}PublicKey")) and public.public_bytes_raw() == key.public
     public.verify(key.sign()[0], MESSAGE)
-    public.verify(key.sign(mu_of(public).hex().encode(), "--digest")[0], MESSAGE)
+    public.verify(key.sign(mu_of(public).hex().encode(), "--digest", "--version", "1")[0], MESSAGE)
     signature = written(tmp_path / "signature", key.sign(MESSAGE, "--ml-dsa-context", "firmware")[0])
     public.verify(signature.read_bytes(), MESSAGE, b"firmware")
     with pytest.raises(InvalidSignature):
