@@ -173,7 +173,8 @@ fn three_empty_hosts_reach_production_as_the_pages_say() {
     deploy(&mut machines);
     machines.sh.run(&machines.script("alice", "symbolon doctor --production")).exits(4).prints("no custodians");
     go_to_production(&mut machines);
-    machines.sh.ok(&machines.script("alice", "symbolon doctor --production")).prints("still recommended: sealing");
+    let examined = machines.sh.ok(&machines.script("alice", "symbolon doctor --production"));
+    examined.prints("not counting production steps").prints("still recommended: sealing");
 
     machines.sh.ok(&machines.script("bob", "symbolon config plan ../alice/cluster.toml"));
     machines.sh.ok(&machines.script("olga", "symbolon member list"));

@@ -80,8 +80,10 @@ impl Doctor {
     /// All of it in one line.
     pub(crate) fn summary(&self) -> String {
         let Self { failures, warnings, nodes, .. } = self;
+        let has_open_steps = self.production.as_ref().is_some_and(Production::has_open_steps);
+        let scope = if has_open_steps { ", not counting production steps" } else { "" };
         format!(
-            "{} asked: {}, {}",
+            "{} asked: {}, {}{scope}",
             counted(nodes.len(), "node"),
             counted(failures, "failure"),
             counted(warnings, "warning")
@@ -96,6 +98,9 @@ impl Production {
             checks: checks.iter().map(Finding::from).collect(),
             recommended: recommended.iter().map(Finding::from).collect(),
         }
+    }
+    fn has_open_steps(&self) -> bool {
+        self.checks.iter().chain(&self.recommended).any(|check| check.level != Level::Ok.name())
     }
     /// All of it in one line.
     pub(crate) fn summary(&self) -> String {
