@@ -146,7 +146,9 @@ fn a_key_serves_on_after_its_staged_version_is_revoked() {
         wait_until("a staged version", PATIENCE, || backup_of(&sh, key)["staged_version"] == version);
     };
     stage("data", 2);
+    sh.ok("symbolon key policy release --rotate-every 1y; symbolon key show release").prints("rotates in");
     stage("release", 2);
+    assert!(!sh.ok("symbolon key show release").text().contains("rotates in"));
     sh.ok("symbolon rewrap old").says("version 2 of key `data` is staged: rewrap again");
     sh.ok("for key in data release; do symbolon key suspend $key; symbolon key resume $key; done
            symbolon encrypt data plain --out new; symbolon sign release plain --out signature")

@@ -99,7 +99,10 @@ impl Due {
     /// The expiry and rotation of a version, from the views that clients get.
     #[must_use]
     pub fn of_view(key: &KeyView, version: &VersionView) -> Self {
-        Self::new(&key.policy, version.state, Dates { expires_ms: version.expires_ms, rotate_ms: version.rotate_ms })
+        // While the next version is pending, the date is only that of a retry.
+        let is_rotating = key.latest().is_some_and(|latest| latest.state == KeyState::Pending);
+        let rotate_ms = version.rotate_ms.filter(|_| !is_rotating);
+        Self::new(&key.policy, version.state, Dates { expires_ms: version.expires_ms, rotate_ms })
     }
 
     fn new(policy: &KeyPolicy, state: KeyState, dates: Dates) -> Self {
