@@ -33,8 +33,10 @@ class Administrator:
         text = re.sub(r"^\[clients\.(agent|backup)\]\n(.+\n)+", "", text, flags=re.MULTILINE)
         text = text.replace('["agent"]', f'["{broker}"]').replace("ALICE_KEY", self.key)
         for client in ("bob", "olga", "billing"):
-            key = self.cli("identity", "new", *self.new_flags, "--file", self.home / client).stdout.strip()
-            text = text.replace(f"{client.upper()}_KEY", key)
+            self.cli("identity", "new", *self.new_flags, "--file", self.home / client)
+            # The file of a strict identity has two lines.
+            lines = (self.home / f"{client}.pub").read_text().splitlines()
+            text = text.replace(f"{client.upper()}_KEY", " ".join(lines))
         for custodian in ("carol", "dave", "erin"):
             run("env", "-C", self.home, BIN / "symbolon", "custodian", "new", *self.new_flags, custodian)
         return text
