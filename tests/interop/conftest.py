@@ -26,6 +26,8 @@ FOREIGN_VARIABLES = re.compile(
     r"(AWS|BOTO|CLOUDSDK|ETCD|GOOGLE|GRPC|KUBE|SOPS|SYMBOLON_(?!BIN|REQUIRE|TEST_STRICT)|TF_|VAULT|XDG).*|.*_(PROXY|CA_BUNDLE)",
     re.IGNORECASE,
 )
+# Runs Terraform with these arguments, and returns its output.
+Terraform = Callable[..., str]
 
 
 def pytest_configure() -> None:
@@ -170,17 +172,22 @@ def bip340_vectors() -> list[dict[str, str]]:
 
 
 @pytest.fixture
-def apply(tool: Callable[[str], str], tmp_path: Path) -> Callable[[str, dict[str, str]], Callable[..., str]]:
-    """Applies a configuration, checks that the next plan is empty, and returns a function that runs Terraform."""
+def apply(tool: Callable[[str], str], tmp_path: Path) -> Callable[..., Terraform]:
+    """Applies a configuration, checks that the next plan is empty, and returns a function that runs Terraform.
+
+    `settle` waits for what the provider does not wait for.
+    """
     program = Path(tool("terraform"))
 
-    def apply(configuration: str, env: dict[str, str]) -> Callable[..., str]:
+    def apply(configuration: str, env: dict[str, str], settle: Callable[[Terraform], None] | None = None) -> Terraform:
         def terraform(*args: str) -> str:
             return run(program, f"-chdir={tmp_path}", *args, env=env, timeout=600).stdout
 
         (tmp_path / "main.tf").write_text(configuration)
         terraform("init", f"-plugin-dir={program.parents[1] / 'plugins'}")
         terraform("apply", "-auto-approve")
+        if settle:
+            settle(terraform)
         plan = terraform("plan", "-no-color")
         assert "No changes." in plan, plan
         return terraform

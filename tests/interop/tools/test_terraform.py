@@ -311,8 +311,11 @@ def test_the_vault_provider(agent, apply):
 
 
 def test_the_aws_provider_with_an_rsa_key(agent, apply, cluster):
-    key = apply(AWS_RSA, aws_env(agent))("output", "-raw", "key")
-    run(BIN / "symbolon", "key", "wait", f"aws/{key}", env=cluster.env(), timeout=900)
+    def wait_for_generation(terraform):
+        key = terraform("output", "-raw", "key")
+        run(BIN / "symbolon", "key", "wait", f"aws/{key}", env=cluster.env(), timeout=900)
+
+    key = apply(AWS_RSA, aws_env(agent), wait_for_generation)("output", "-raw", "key")
     assert describe(connect(agent), key)["KeyState"] == "Enabled"
 
 
