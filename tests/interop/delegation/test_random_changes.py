@@ -23,8 +23,9 @@ HISTORIES = 8
 STEPS = 12
 # The newest tokens and secret ids, which are used again after each step.
 KEPT = 4
+LONGEST_CALL_S = 10
 NETWORKS = [None, [], ["127.0.0.0/8"], ["127.0.0.0/8"], [ELSEWHERE]]
-GRANTED = ("policies", "token_policies", "identity_policies", "lease_duration", "renewable", "metadata", "orphan")
+GRANTED = ("policies", "token_policies", "identity_policies", "renewable", "metadata", "orphan")
 OF_TOKENS = {
     "token_ttl": [None, 0, "10m", 1200],
     "token_max_ttl": [None, 0, "30m", "5h"],
@@ -58,6 +59,8 @@ class Token:
     accessors: list[str]
     # The mount and role of its login, or of its ancestor's.
     role: tuple[str, str] | None = None
+    # The claim `team` of that login.
+    team: str | None = None
 
 
 class History:
@@ -107,26 +110,29 @@ class History:
 
     # Using what was written.
 
-    def keep(self, answers, role):
+    def keep(self, answers, role, team):
         if not answers:
             return
         grants = [answer.json["auth"] for answer in answers]
         theirs, ours = ({field: grant.get(field) or None for field in GRANTED} for grant in grants)
         self.require(theirs == ours, f"Vault grants {theirs}, the agent {ours}")
+        # The agent gives the seconds that are left when it answers.
+        whole, left = (grant["lease_duration"] for grant in grants)
+        self.require(0 <= whole - left <= LONGEST_CALL_S, f"Vault grants {whole} s, the agent {left} s")
         callers = [root._replace(token=grant["client_token"]) for root, grant in zip(self.roots, grants, strict=True)]
-        self.tokens = [*self.tokens, Token(callers, [grant["accessor"] for grant in grants], role)][-KEPT:]
+        self.tokens = [*self.tokens, Token(callers, [grant["accessor"] for grant in grants], role, team)][-KEPT:]
         self.grants[role and role[0]] += 1
 
-    def log_in(self, method, role, body):
+    def log_in(self, method, role, body, team=None):
         anybody = [root._replace(token="") for root in self.roots]
-        self.keep(self.change("POST", f"{self.mount(method)}/login", body, anybody), (method, role))
+        self.keep(self.change("POST", f"{self.mount(method)}/login", body, anybody), (method, role), team)
 
     def use_jwt_role(self, role):
         # In Vault a login also changes the earlier tokens of its subject.
         claims = {"sub": f"user{next(self.numbers)}", "aud": "vault", "groups": self.some(self.groups, 1)}
         claims["team"] = self.chance.choice(TEAMS)
         self.log.append(f"claims {claims}")
-        self.log_in("jwt", role, {"role": role, "jwt": signed(claims)})
+        self.log_in("jwt", role, {"role": role, "jwt": signed(claims)}, claims["team"])
 
     def use_secret_id(self, role, issued):
         self.log_in("approle", role, lambda side: {"role_id": f"id-{role}", "secret_id": issued[side]["secret_id"]})
@@ -150,8 +156,15 @@ class History:
             asked = [{"token": caller.token, "paths": self.paths} for caller in token.callers]
             answers = self.send("POST", "sys/capabilities", asked.__getitem__) or ()
             allowed = [{path: sorted(answer.json["data"][path]) for path in self.paths} for answer in answers]
-            self.require(allowed[:1] == allowed[1:], f"token {self.tokens.index(token)} may {allowed}")
-            self.send("GET", self.chance.choice(self.paths), callers=token.callers)
+            shown = f"token {self.tokens.index(token)} may {allowed}"
+            read = self.chance.choice(self.paths)
+            # At the agent, a template with a wildcard as its value sets a ceiling on the other rules.
+            if allowed and token.team in ("*", "+"):
+                theirs, ours = allowed
+                self.require(all(set(ours[path]) <= {*theirs[path], "deny"} for path in self.paths), shown)
+            else:
+                self.require(allowed[:1] == allowed[1:], shown)
+                self.send("GET", read, callers=token.callers)
 
     # The steps.
 
@@ -280,7 +293,8 @@ class History:
             {"no_default_policy": [None, True], "renewable": [True, False], "meta": [{"team": "b"}]}
         )
         self.log.append(f"as token {parent and self.tokens.index(parent)}")
-        self.keep(self.change("POST", "auth/token/create", options, parent and parent.callers), parent and parent.role)
+        answers = self.change("POST", "auth/token/create", options, parent and parent.callers)
+        self.keep(answers, parent and parent.role, parent and parent.team)
 
     def revoke_token(self):
         for token in self.some(self.tokens, min(len(self.tokens), 1))[:1]:
