@@ -351,13 +351,14 @@ pub(super) fn key_of(cluster: &Cluster, node: NodeId) -> Result<symbolon_protoco
     Ok(member.key)
 }
 
-/// What a node answers to something that another one sends by hand.
+/// What a node answers to something that another one sends by hand. The sender may be blamed from then on.
 pub(super) async fn raft_call(
     cluster: &Cluster,
     from: NodeId,
     to: NodeId,
     call: &RaftCall,
 ) -> Result<RaftAnswer, String> {
+    cluster.network.corrupt(from);
     let asked = cluster.node(from)?.transport.call(to, Lane::Raft, encode(call));
     let answer = cluster.within("an answer", asked).await?.map_err(|e| e.to_string())?;
     decode(&answer).map_err(|e| e.to_string())
