@@ -131,7 +131,8 @@ fn stopping_the_leader_discards_an_entry_that_is_dated_ahead() {
 
     followers.iter().for_each(|node| scene.cluster.signal(*node, Signal::SIGSTOP));
     let alone = future.endpoints(&[scene.cluster.endpoint(leader)]);
-    alone.call(&["cluster", "settings", "--enable", "key-import", "--timeout", "2s"]).exits(4);
+    // This command writes without reading first. A read would fail for lack of a majority, and leave no entry.
+    alone.call(&["tenant", "remove", "acme", "--timeout", "2s"]).exits(4);
     scene.set_clocks("+0");
     followers.iter().for_each(|node| scene.cluster.signal(*node, Signal::SIGCONT));
     wait_until("a follower to refuse the entry", PATIENCE, || {
