@@ -327,12 +327,13 @@ fn keys_come_from_the_file_of_a_cluster_a_ceremony_an_approval_and_a_migration()
     let cluster = Cluster::start(3);
     let sh = Shell::new(cluster.cli());
     // Each command gives up before the shell would, and is then repeated.
-    let finish = |command: &str| {
-        wait_until(command, GENERATION, || {
+    let finish_within = |limit: Duration, command: &str| {
+        wait_until(command, limit, || {
             let run = sh.run(&format!("{command} --timeout 20s"));
             run.code == 0 || run.exits(4).code == 0
         });
     };
+    let finish = |command: &str| finish_within(GENERATION, command);
     let versions = |key| shown(&sh, key)["versions"].as_array().unwrap().clone();
 
     sh.ok(r#"symbolon config show >cluster.toml; printf '[keys.ca]\nsuite = "rsa"\nbits = 2048\nbackup = false\n' >>cluster.toml"#);
@@ -366,7 +367,8 @@ fn keys_come_from_the_file_of_a_cluster_a_ceremony_an_approval_and_a_migration()
     ));
 
     sh.ok("symbolon policy remove p; symbolon key create old; symbolon key export-public old --out old.pem");
-    finish("symbolon key migrate old --suite rsa --name new --out migration.json");
+    // The successor has 3072 bits, which take six times as long as 2048.
+    finish_within(6 * GENERATION, "symbolon key migrate old --suite rsa --name new --out migration.json");
     sh.ok("symbolon key verify-migration migration.json --public-key old.pem | openssl pkey -pubin -text")
         .prints("3072 bit");
 
