@@ -23,7 +23,8 @@ HISTORIES = 8
 STEPS = 12
 # The newest tokens and secret ids, which are used again after each step.
 KEPT = 4
-LONGEST_CALL_S = 10
+# For a created token, the agent gives the seconds that are left when it answers. A login's lease is exact.
+LONGEST_CREATION_S = 10
 NETWORKS = [None, [], ["127.0.0.0/8"], ["127.0.0.0/8"], [ELSEWHERE]]
 GRANTED = ("policies", "token_policies", "identity_policies", "renewable", "metadata", "orphan")
 OF_TOKENS = {
@@ -110,15 +111,14 @@ class History:
 
     # Using what was written.
 
-    def keep(self, answers, role, team):
+    def keep(self, answers, role, team, most_elapsed_s=0):
         if not answers:
             return
         grants = [answer.json["auth"] for answer in answers]
         theirs, ours = ({field: grant.get(field) or None for field in GRANTED} for grant in grants)
         self.require(theirs == ours, f"Vault grants {theirs}, the agent {ours}")
-        # The agent gives the seconds that are left when it answers.
         whole, left = (grant["lease_duration"] for grant in grants)
-        self.require(0 <= whole - left <= LONGEST_CALL_S, f"Vault grants {whole} s, the agent {left} s")
+        self.require(0 <= whole - left <= most_elapsed_s, f"Vault grants {whole} s, the agent {left} s")
         callers = [root._replace(token=grant["client_token"]) for root, grant in zip(self.roots, grants, strict=True)]
         self.tokens = [*self.tokens, Token(callers, [grant["accessor"] for grant in grants], role, team)][-KEPT:]
         self.grants[role and role[0]] += 1
@@ -162,6 +162,8 @@ class History:
             if allowed and token.team in ("*", "+"):
                 theirs, ours = allowed
                 self.require(all(set(ours[path]) <= {*theirs[path], "deny"} for path in self.paths), shown)
+                answer = token.callers[1].call("GET", read)
+                self.require(answer.status < 500 and (not answer.ok or "read" in ours[read]), f"{shown}, {read}")
             else:
                 self.require(allowed[:1] == allowed[1:], shown)
                 self.send("GET", read, callers=token.callers)
@@ -294,7 +296,7 @@ class History:
         )
         self.log.append(f"as token {parent and self.tokens.index(parent)}")
         answers = self.change("POST", "auth/token/create", options, parent and parent.callers)
-        self.keep(answers, parent and parent.role, parent and parent.team)
+        self.keep(answers, parent and parent.role, parent and parent.team, LONGEST_CREATION_S)
 
     def revoke_token(self):
         for token in self.some(self.tokens, min(len(self.tokens), 1))[:1]:
