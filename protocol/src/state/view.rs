@@ -57,7 +57,7 @@ pub struct VersionView {
     pub destroy_ms: Option<u64>,
     /// The version's certificate, which the client verifies.
     pub certificate: Option<KeyCertificate>,
-    /// When the next automatic rotation is due.
+    /// When the next automatic rotation, or its retry, is due. [`KeyView::next_rotation_ms`] is the date to show.
     pub rotate_ms: Option<u64>,
     /// The number of serials granted so far, if the key has a use limit.
     pub uses: u64,
@@ -184,6 +184,13 @@ impl KeyView {
     #[must_use]
     pub fn latest(&self) -> Option<&VersionView> {
         self.versions.last()
+    }
+    /// When a version's automatic rotation begins. `None` also while the next version is pending: the rotation has
+    /// begun, and [`VersionView::rotate_ms`] is the time of its retry, should it fail.
+    #[must_use]
+    pub fn next_rotation_ms(&self, version: &VersionView) -> Option<u64> {
+        let is_rotating = self.latest().is_some_and(|latest| latest.state == KeyState::Pending);
+        version.rotate_ms.filter(|_| !is_rotating)
     }
 }
 

@@ -146,9 +146,7 @@ fn a_key_serves_on_after_its_staged_version_is_revoked() {
         wait_until("a staged version", PATIENCE, || backup_of(&sh, key)["staged_version"] == version);
     };
     stage("data", 2);
-    sh.ok("symbolon key policy release --rotate-every 1y; symbolon key show release").prints("rotates in");
     stage("release", 2);
-    assert!(!sh.ok("symbolon key show release").text().contains("rotates in"));
     sh.ok("symbolon rewrap old").says("version 2 of key `data` is staged: rewrap again");
     sh.ok("for key in data release; do symbolon key suspend $key; symbolon key resume $key; done
            symbolon encrypt data plain --out new; symbolon sign release plain --out signature")
@@ -156,6 +154,23 @@ fn a_key_serves_on_after_its_staged_version_is_revoked() {
     stage("data", 3);
     sh.ok("symbolon key delete data --confirm data").says("staged version 3 is revoked");
     sh.ok("symbolon key undelete data --resume; symbolon encrypt data plain --out newer");
+}
+
+#[test]
+fn a_key_whose_next_version_is_staged_announces_no_rotation() {
+    let cluster = Cluster::start(3);
+    let sh = prepared(&cluster);
+    sh.ok("symbolon key create once --backup --uses 1 --rotate-every 1y; symbolon cluster settings --enable backup-require");
+    let rotation_due = || sh.ok("symbolon key show once -o json").json()["versions"][0]["rotation_due"].clone();
+    sh.ok("symbolon key show once").prints("rotates in");
+    assert!(rotation_due().is_string());
+
+    sh.ok("symbolon sign once plain --out signature");
+    wait_until("a staged version", PATIENCE, || backup_of(&sh, "once")["staged_version"] == 2);
+    assert!(!sh.ok("symbolon key show once").text().contains("rotates in"));
+    assert_eq!(rotation_due(), Value::Null);
+    let warnings = sh.ok("symbolon status -o json").json()["warnings"].to_string();
+    assert!(warnings.contains("key `once` has 0 uses left") && !warnings.contains("rotates"), "{warnings}");
 }
 
 #[test]

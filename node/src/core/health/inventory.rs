@@ -384,7 +384,7 @@ impl<P: Platform> KeyInventory<P> {
                 }
             }
         }
-        let due = Due::of(&key, &record);
+        let due = Due::read(&self.cx.tables(), &key, &record)?;
         // Expiry takes effect without an entry, so readers compare it with their own time.
         let is_live = key.current.is_some() && matches!(record.state, KeyState::Active | KeyState::Suspended);
         let expires_ms = record.expires_ms.filter(|_| is_live);

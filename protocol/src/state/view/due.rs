@@ -8,7 +8,7 @@ use crate::base::table::{StoreFault, Tables, read};
 use crate::command::request::{KeyPolicy, Planned};
 use crate::format::schema::replicated as schema;
 use crate::model::lifecycle::KeyState;
-use crate::state::keys::serials;
+use crate::state::keys::{serials, staging};
 use crate::state::records::{KeyRecord, VersionRecord};
 
 /// The kind of an upcoming event.
@@ -77,7 +77,21 @@ struct Dates {
 }
 
 impl Due {
-    /// The events of a key, given its current version.
+    /// The events of a key, given its current version. A rotation is not among them while the next version is pending,
+    /// as in [`KeyView::next_rotation_ms`].
+    ///
+    /// # Errors
+    /// [`StoreFault`] when the store cannot be read.
+    pub fn read(tables: &impl Tables, key: &KeyRecord, version: &VersionRecord) -> Result<Self, StoreFault> {
+        let mut due = Self::of(key, version);
+        if version.rotate_ms.is_some() && has_pending_version(tables, key)? {
+            due.coming.retain(|warning| warning.what != Coming::Rotates);
+        }
+        Ok(due)
+    }
+
+    /// The events that the records of a key and its current version name. Unlike [`Due::read`], this includes the retry
+    /// of a rotation that is still under way.
     #[must_use]
     pub fn of(key: &KeyRecord, version: &VersionRecord) -> Self {
         let dates = Dates { expires_ms: version.expiry_ms(), rotate_ms: version.rotate_ms };
@@ -99,10 +113,8 @@ impl Due {
     /// The expiry and rotation of a version, from the views that clients get.
     #[must_use]
     pub fn of_view(key: &KeyView, version: &VersionView) -> Self {
-        // While the next version is pending, the date is only that of a retry.
-        let is_rotating = key.latest().is_some_and(|latest| latest.state == KeyState::Pending);
-        let rotate_ms = version.rotate_ms.filter(|_| !is_rotating);
-        Self::new(&key.policy, version.state, Dates { expires_ms: version.expires_ms, rotate_ms })
+        let dates = Dates { expires_ms: version.expires_ms, rotate_ms: key.next_rotation_ms(version) };
+        Self::new(&key.policy, version.state, dates)
     }
 
     fn new(policy: &KeyPolicy, state: KeyState, dates: Dates) -> Self {
@@ -149,6 +161,12 @@ const fn is_live(state: KeyState) -> bool {
     matches!(state, KeyState::Active | KeyState::Suspended)
 }
 
+/// Whether views show a key's newest version as pending: it is being generated or imported, or is staged.
+fn has_pending_version(tables: &impl Tables, key: &KeyRecord) -> Result<bool, StoreFault> {
+    let latest = read::<VersionRecord>(tables, &schema::version(&key.id, key.latest))?;
+    Ok(latest.is_some_and(|latest| latest.state == KeyState::Pending) || staging::version(tables, &key.id)?.is_some())
+}
+
 /// The current warnings of at most `keys` keys, in order of name, starting after the name `after`.
 ///
 /// # Errors
@@ -166,7 +184,8 @@ pub fn warnings(
         let Some(key) = read::<KeyRecord>(tables, &schema::key_record(&id))? else { continue };
         let number = key.current.unwrap_or(key.latest);
         let Some(version) = read::<VersionRecord>(tables, &schema::version(&id, number))? else { continue };
-        all.extend(Due::of(&key, &version).warnings(now_ms).into_iter().map(|warning| (key.name.clone(), warning)));
+        let warnings = Due::read(tables, &key, &version)?.warnings(now_ms);
+        all.extend(warnings.into_iter().map(|warning| (key.name.clone(), warning)));
     }
     Ok(all)
 }

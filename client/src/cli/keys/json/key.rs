@@ -268,7 +268,7 @@ impl Version {
             operations: Ended::all(client, version),
             destroy_at: version.destroy_ms.map(rfc3339),
             erased: node_names(client, &erased(version)),
-            rotation_due: version.rotate_ms.map(rfc3339),
+            rotation_due: key.view.next_rotation_ms(version).map(rfc3339),
             uses: key.view.policy.uses.map(|_| version.uses),
         }
     }

@@ -1,6 +1,7 @@
 //! Rotations that the cluster begins by itself: only when they are due, once, and never so that a key signs again.
 
 use super::*;
+use crate::state::view::{self, Coming};
 
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
@@ -27,6 +28,16 @@ impl Bench {
     fn second(&self) -> OperationRecord {
         let id = operation_id(&self.key, KeyVersion::new(SECOND).unwrap());
         read(&self.tables, &schema::operation(&id)).unwrap().unwrap()
+    }
+
+    /// Lets every attempt to generate a version run out of time.
+    fn fail_generation(&mut self, number: u32) {
+        let id = operation_id(&self.key, KeyVersion::new(number).unwrap());
+        while let Some(running) = read::<OperationRecord>(&self.tables, &schema::operation(&id)).unwrap() {
+            self.time_ms = running.deadline_ms;
+            self.order(Payload::Expire { operation: id, epoch: running.ceremony.epoch });
+        }
+        assert_eq!(self.numbered(number).unwrap().state, KeyState::Failed);
     }
 
     fn rotations(&self) -> usize {
@@ -79,6 +90,30 @@ fn the_next_version_is_like_the_one_before() {
 }
 
 #[test]
+fn the_retry_of_a_rotation_is_announced_only_once_the_rotation_has_failed() {
+    let announced = |bench: &Bench| {
+        let key = read(&bench.tables, &schema::key_record(&bench.key)).unwrap().unwrap();
+        let key = view::key_view(&bench.tables, key, bench.time_ms).unwrap();
+        let shown_ms = key.next_rotation_ms(&key.versions[0]);
+        let warnings = view::warnings(&bench.tables, None, 1, bench.time_ms).unwrap();
+        let warning = warnings.into_iter().find(|(_, warning)| warning.what == Coming::Rotates);
+        assert_eq!(warning.map(|(_, warning)| warning.at_ms), shown_ms);
+        shown_ms
+    };
+    let mut bench = Bench::active(3, 2);
+    bench.rotate_every(Some(90 * DAY_MS));
+    bench.time_ms = bench.version().rotate_ms.unwrap();
+    assert_eq!(announced(&bench), Some(bench.time_ms));
+
+    assert_eq!(bench.order(bench.rotation(1)), bench.begun(SECOND));
+    let retry_ms = bench.version().rotate_ms.unwrap();
+    assert_eq!(announced(&bench), None);
+
+    bench.fail_generation(SECOND);
+    assert_eq!(announced(&bench), Some(retry_ms));
+}
+
+#[test]
 fn a_rotation_that_fails_is_tried_again_more_and_more_seldom() {
     let mut bench = Bench::active(3, 2);
     bench.rotate_every(Some(DAY_MS));
@@ -87,12 +122,7 @@ fn a_rotation_that_fails_is_tried_again_more_and_more_seldom() {
         bench.time_ms = bench.version().rotate_ms.unwrap();
         assert_eq!(bench.order(bench.rotation(1)), bench.begun(number));
         waited.push(bench.version().rotate_ms.unwrap() - bench.time_ms);
-        let id = operation_id(&bench.key, KeyVersion::new(number).unwrap());
-        while let Some(running) = read::<OperationRecord>(&bench.tables, &schema::operation(&id)).unwrap() {
-            bench.time_ms = running.deadline_ms;
-            bench.order(Payload::Expire { operation: id, epoch: running.ceremony.epoch });
-        }
-        assert_eq!(bench.numbered(number).unwrap().state, KeyState::Failed);
+        bench.fail_generation(number);
     }
     assert_eq!(waited, [1, 2, 4, 8].map(|times| times * limits::REFRESH_RETRY_MS));
     assert_eq!(bench.version().state, KeyState::Active, "it signs on");
