@@ -20,6 +20,7 @@ pub use crate::state::handler::Query;
 pub use crate::state::keys::obstacles::RotationObstacle;
 pub use crate::state::keys::post_quantum::exposed_to as prf_key_exposed_to;
 pub use crate::state::rules::{is_known_at, knows_extensions_at};
+pub use crate::state::view::due::upcoming_events;
 
 /// Justifications of proposals, and approved replacements.
 pub mod approval {

@@ -1,7 +1,7 @@
 //! Views of the replicated state and of a node's status, as returned to clients.
 
 mod doctor;
-mod due;
+pub(crate) mod due;
 pub(crate) mod margins;
 mod members;
 mod operation;

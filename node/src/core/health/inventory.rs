@@ -8,7 +8,9 @@ use symbolon_protocol::error::Refusal;
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, Name, NodeId};
 use symbolon_protocol::internal::backup::Exposure;
 use symbolon_protocol::internal::seats::{SeatHistory, WriteMargin};
-use symbolon_protocol::internal::{RotationObstacle, earlier, lacks_ml_dsa_keys, ml_dsa, prf_key_exposed_to};
+use symbolon_protocol::internal::{
+    RotationObstacle, earlier, lacks_ml_dsa_keys, ml_dsa, prf_key_exposed_to, upcoming_events,
+};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::limits;
 use symbolon_protocol::policy::KeyFacts;
@@ -384,7 +386,7 @@ impl<P: Platform> KeyInventory<P> {
                 }
             }
         }
-        let due = Due::read(&self.cx.tables(), &key, &record)?;
+        let due = upcoming_events(&self.cx.tables(), &key, &record)?;
         // Expiry takes effect without an entry, so readers compare it with their own time.
         let is_live = key.current.is_some() && matches!(record.state, KeyState::Active | KeyState::Suspended);
         let expires_ms = record.expires_ms.filter(|_| is_live);

@@ -77,20 +77,7 @@ struct Dates {
 }
 
 impl Due {
-    /// The events of a key, given its current version. A rotation is not among them while the next version is pending,
-    /// as in [`KeyView::next_rotation_ms`].
-    ///
-    /// # Errors
-    /// [`StoreFault`] when the store cannot be read.
-    pub fn read(tables: &impl Tables, key: &KeyRecord, version: &VersionRecord) -> Result<Self, StoreFault> {
-        let mut due = Self::of(key, version);
-        if version.rotate_ms.is_some() && has_pending_version(tables, key)? {
-            due.coming.retain(|warning| warning.what != Coming::Rotates);
-        }
-        Ok(due)
-    }
-
-    /// The events that the records of a key and its current version name. Unlike [`Due::read`], this includes the retry
+    /// The events that the records of a key and its current version name. Unlike [`warnings`], this includes the retry
     /// of a rotation that is still under way.
     #[must_use]
     pub fn of(key: &KeyRecord, version: &VersionRecord) -> Self {
@@ -161,6 +148,19 @@ const fn is_live(state: KeyState) -> bool {
     matches!(state, KeyState::Active | KeyState::Suspended)
 }
 
+/// The events of a key, given its current version. A rotation is not among them while the next version is pending, as
+/// in [`KeyView::next_rotation_ms`].
+///
+/// # Errors
+/// [`StoreFault`] when the store cannot be read.
+pub fn upcoming_events(tables: &impl Tables, key: &KeyRecord, version: &VersionRecord) -> Result<Due, StoreFault> {
+    let mut due = Due::of(key, version);
+    if version.rotate_ms.is_some() && has_pending_version(tables, key)? {
+        due.coming.retain(|warning| warning.what != Coming::Rotates);
+    }
+    Ok(due)
+}
+
 /// Whether views show a key's newest version as pending: it is being generated or imported, or is staged.
 fn has_pending_version(tables: &impl Tables, key: &KeyRecord) -> Result<bool, StoreFault> {
     let latest = read::<VersionRecord>(tables, &schema::version(&key.id, key.latest))?;
@@ -184,7 +184,7 @@ pub fn warnings(
         let Some(key) = read::<KeyRecord>(tables, &schema::key_record(&id))? else { continue };
         let number = key.current.unwrap_or(key.latest);
         let Some(version) = read::<VersionRecord>(tables, &schema::version(&id, number))? else { continue };
-        let warnings = Due::read(tables, &key, &version)?.warnings(now_ms);
+        let warnings = upcoming_events(tables, &key, &version)?.warnings(now_ms);
         all.extend(warnings.into_iter().map(|warning| (key.name.clone(), warning)));
     }
     Ok(all)
