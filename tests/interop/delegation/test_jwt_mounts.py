@@ -489,6 +489,17 @@ def test_the_vault_command_signs_in_with_the_scopes_of_the_default_role(twins, r
     assert CLIENT["oidc_client_secret"] not in running.agent.log() + json.dumps(twins.agent.read("auth/oidc/config"))
 
 
+def test_a_mount_of_a_strict_cluster_takes_no_token_that_is_signed_on_a_curve(issuer, elliptic, tmp_path, monkeypatch):
+    monkeypatch.setattr("harness.STRICT", True)
+    with deployment(tmp_path) as strict:
+        strict.api.write("sys/auth/jwt", type="jwt")
+        strict.api.write("auth/jwt/config", jwt_validation_pubkeys=[pem(issuer), pem(elliptic)])
+        strict.api.write("auth/jwt/role/job", **JOBS)
+        assert strict.api.log_in("jwt", role="job", jwt=token_of(issuer)).ok
+        refusal = strict.api.log_in("jwt", role="job", jwt=token_of(elliptic))
+        assert not refusal.ok and "signed on a curve" in refusal.text
+
+
 def test_an_owner_names_only_the_servers_of_its_configuration(running, issuer, elliptic, tmp_path):
     api = running.api
     at_once(lambda method: api.write(f"sys/auth/named-{method}", type=method), ["jwt", "kubernetes"])

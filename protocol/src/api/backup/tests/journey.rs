@@ -6,6 +6,8 @@ use super::*;
 use crate::command::request::{Grant, Role};
 use crate::format::v2::backup::CHUNK_BYTES;
 use crate::model::lifecycle::KeyState;
+use crate::model::pieces::{Pieces, Placement, Seating};
+use crate::model::seats::Seats;
 use crate::sharing::escrow::dealing::Target;
 use crate::sharing::escrow::envelope::OpeningKey;
 use crate::state::backup::restore;
@@ -345,6 +347,27 @@ fn a_version_that_a_backup_was_never_to_hold_is_not_missing() {
         [KeyState::Active, KeyState::Destroyed]
     );
     assert_eq!(notes, ["version 2 of key `key` is not in the backup"]);
+}
+
+/// A node that got another seat in each attempt would collect the PRF keys of several.
+#[test]
+fn a_version_is_restored_only_with_each_node_in_the_seat_of_its_number() {
+    let mut old = Cluster::with_custodians();
+    old.create("key", true);
+    let archive = old.backup();
+    let (mut new, invitation) = invite(old.id());
+    let handovers = [200, 201].map(|custodian| deal(&archive, &invitation, custodian));
+    let choice = Dealers::new(&handovers).choose(&archive.snapshot.keys[0], KeyVersion::FIRST).unwrap();
+    let target = load(&mut new, archive.signed.manifest.origin, &archive.snapshot).unwrap();
+    let core = choice.resharing.result(&target).unwrap();
+    let mut activate_without_votes = |seats: [u8; 5]| {
+        let placement = Placement::Seated(Seats::new(5, 1).unwrap(), (1..).map(node).zip(seats).collect());
+        let core = core.clone().with_pieces(Pieces::Many(Seating { placement, hashes: vec![[0; 32]; 5] }));
+        assert!(core.has_all_words());
+        code(new.ask(RestoreCommand::Activate { core, ready: BTreeMap::new() }))
+    };
+    assert_eq!(activate_without_votes([0, 1, 2, 3, 4]), ErrorCode::BadSignature, "only the votes are missing");
+    assert_eq!(activate_without_votes([1, 0, 2, 3, 4]), ErrorCode::WrongState);
 }
 
 #[test]

@@ -239,6 +239,23 @@ fn every_curve_suite_keeps_its_public_key_and_is_refreshed_once_it_is_activated(
 }
 
 #[test]
+fn no_ml_dsa_key_is_imported() {
+    let mut cluster = Cluster::new();
+    let allow = SettingsCommand::Change { enable: [Setting::MlDsa].into(), disable: [].into() };
+    cluster.ask(ROOT, None, allow).unwrap();
+    for (suite, bytes) in [(KeySuite::MlDsa44, 1_312), (KeySuite::MlDsa65, 1_952), (KeySuite::MlDsa87, 2_592)] {
+        let begin = ImportCommand::Begin {
+            public_key: VerifyingKey::from_bytes(suite, &vec![5; bytes]).unwrap(),
+            token: Digest::from_bytes([9; 32]),
+            rules: DeletionRules::default(),
+            no_backup: false,
+            action: crate::testing::create_key("whole", plan(2, 3)),
+        };
+        assert_eq!(cluster.ask(ROOT, None, begin), Err(ErrorCode::InvalidArgument), "{suite}");
+    }
+}
+
+#[test]
 fn an_import_needs_the_setting_and_both_rights() {
     let mut cluster = Cluster::new();
     let key = whole(KeySuite::Ed25519, 5);
