@@ -252,7 +252,8 @@ impl Key {
             && (self.versions().all(is_ending) || (!self.is_enabled() && self.deletion_ms(None).is_some()))
     }
 
-    /// When the next version is due.
+    /// When the next version is due. During a rotation that is the time of its retry, because Google's API has a time
+    /// for every key with a period.
     pub(crate) fn rotation_ms(&self) -> Option<u64> {
         let scheduled = self.view.schedules.iter().filter(|one| one.planned == Planned::Rotate).map(|one| one.at_ms);
         scheduled.chain(self.view.version(self.current).and_then(|current| current.rotate_ms)).min()

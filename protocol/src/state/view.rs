@@ -185,8 +185,8 @@ impl KeyView {
     pub fn latest(&self) -> Option<&VersionView> {
         self.versions.last()
     }
-    /// When a version's automatic rotation begins. `None` also while the next version is pending: the rotation has
-    /// begun, and [`VersionView::rotate_ms`] is the time of its retry, should it fail.
+    /// When a version's automatic rotation begins. `None` also while the next version is pending, since
+    /// [`VersionView::rotate_ms`] then applies only if that version fails.
     #[must_use]
     pub fn next_rotation_ms(&self, version: &VersionView) -> Option<u64> {
         let is_rotating = self.latest().is_some_and(|latest| latest.state == KeyState::Pending);
