@@ -7,6 +7,7 @@ use crate::command::request::{Grant, Role};
 use crate::format::v2::backup::CHUNK_BYTES;
 use crate::model::lifecycle::KeyState;
 use crate::model::pieces::{Pieces, Placement, Seating};
+use crate::model::purpose::KeyPurpose;
 use crate::model::seats::Seats;
 use crate::sharing::escrow::dealing::Target;
 use crate::sharing::escrow::envelope::OpeningKey;
@@ -359,7 +360,8 @@ fn a_version_is_restored_only_with_each_node_in_the_seat_of_its_number() {
     let handovers = [200, 201].map(|custodian| deal(&archive, &invitation, custodian));
     let choice = Dealers::new(&handovers).choose(&archive.snapshot.keys[0], KeyVersion::FIRST).unwrap();
     let target = load(&mut new, archive.signed.manifest.origin, &archive.snapshot).unwrap();
-    let core = choice.resharing.result(&target).unwrap();
+    let key = KeyPurpose::Encrypt.key_id(&Digest::from_bytes([1; 32]));
+    let core = CertificateCore { key, ..choice.resharing.result(&target).unwrap() };
     let mut activate_without_votes = |seats: [u8; 5]| {
         let placement = Placement::Seated(Seats::new(5, 1).unwrap(), (1..).map(node).zip(seats).collect());
         let core = core.clone().with_pieces(Pieces::Many(Seating { placement, hashes: vec![[0; 32]; 5] }));
