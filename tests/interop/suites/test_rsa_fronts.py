@@ -1,7 +1,7 @@
 """RSA generation through each API of the agent.
 
-Calls that must find their job unfinished queue behind jobs of 4096 bits, which are then cancelled. Without the long
-tests, four generations of 2048 bits are finished.
+Calls that must find their job unfinished queue behind jobs of 4096 bits, which are then cancelled. Only the long
+tests finish a generation.
 """
 
 import base64
@@ -352,6 +352,7 @@ class TestWhileTheJobRuns:
                 assert only_key(cluster, f"{prefix}-{engine}/")[1] == ["failed"]
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("unblocked")
 class TestOnceTheJobIsDone:
     def test_a_late_repeat_of_a_rotation_does_not_rotate_again(self, cluster, agent, vault, start_agent):
@@ -416,6 +417,7 @@ class TestOnceTheJobIsDone:
         public.verify((tmp_path / "signature").read_bytes(), MESSAGE, padding.PKCS1v15(), hashes.SHA256())
 
 
+@pytest.mark.long
 def test_google_enables_a_version_once_it_is_generated(cluster, agent, name):
     client = gcp_client.connect_grpc(agent)
     version = gcp_client.version(gcp_client.create(client, RING, name, google_rsa("PSS_2048_SHA256")))

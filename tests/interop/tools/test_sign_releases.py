@@ -23,6 +23,8 @@ from cryptography.hazmat.primitives.serialization import Encoding, load_der_publ
 
 from harness import BIN, ROOT, Process, run, wait_for
 
+pytestmark = pytest.mark.long
+
 GUIDE = (ROOT / "docs/releases.md").read_text()
 MODULE = BIN / "libsymbolon_pkcs11.so"
 GENERATION_SECONDS = 900
