@@ -247,6 +247,7 @@ def test_secrets_are_shown_without_values_and_only_to_who_may_list_them(chromium
     assert cluster.json("audit", "search", "--key", name, "--action", "read-secret")["uses"] == []
 
 
+@pytest.mark.long
 def test_the_compliance_report_is_that_of_the_command_line(browser, cluster):
     browser.click("Compliance")
     standards = browser.evaluate("[...document.querySelectorAll('option')].map(option => option.value)")[1:]
@@ -289,6 +290,7 @@ def test_the_command_of_a_pending_approval_approves_it(browser, cluster, name):
     assert "is not a digest" in browser.text()
 
 
+@pytest.mark.long
 def test_a_client_shows_its_roles_its_policies_and_what_the_cluster_would_decide(browser, cluster, name):
     other, group = f"{name}-other", f"{name}-group"
     cluster.cli("key", "create", name)
@@ -356,6 +358,7 @@ def test_sessions_are_listed_until_they_are_revoked(browser, cluster, start_agen
     assert browser.rows("Valid sessions") == []
 
 
+@pytest.mark.long
 def test_an_owner_is_shown_with_its_policies_roles_and_sessions(browser, cluster, name, tmp_path):
     owner = Owner(cluster, name, tenant=name)
     policy = f'# {MARKUP}{OVERRIDE}\npath "secret/*" {{ capabilities = ["read"] }}'
@@ -423,6 +426,7 @@ def test_clients_sessions_and_login_roles_come_in_pages(browser, own_cluster, st
     assert browser.column("Login role", "Login roles") == names[30:31]
 
 
+@pytest.mark.long
 def test_events_can_be_searched(browser, cluster, name):
     cluster.cli("key", "create", name)
     cluster.cli("key", "revoke", name, "--reason", "retired")
@@ -439,6 +443,7 @@ def test_events_can_be_searched(browser, cluster, name):
     assert "loud is not info, warning or critical" in browser.text()
 
 
+@pytest.mark.long
 def test_the_uses_on_all_nodes_can_be_searched_and_exported(browser, cluster, name):
     cluster.cli("key", "create", name, "--purpose", "encrypt", "--no-backup")
     cluster.cli("secret", "put", f"{name}/db", "--key", name, input="value")
@@ -459,6 +464,7 @@ def test_the_uses_on_all_nodes_can_be_searched_and_exported(browser, cluster, na
     assert "no client is known to have had the name" in browser.text()
 
 
+@pytest.mark.long
 def test_changes_and_uses_can_be_searched(browser, cluster, name):
     cluster.cli("key", "create", name, "--threshold", "3")
     assert sign(cluster, name, cluster.identity("builder", ("signer", name)))
@@ -529,6 +535,7 @@ def test_a_page_updates_itself_and_says_when_it_cannot(chromium, cluster, start_
     assert name in chromium.column("Key")
 
 
+@pytest.mark.long
 def test_keys_come_in_pages_without_loss_or_repeats(browser, cluster):
     names = [f"page/{number:02}" for number in range(52)]
     with ThreadPoolExecutor(4) as pool:
@@ -544,6 +551,7 @@ def test_keys_come_in_pages_without_loss_or_repeats(browser, cluster):
     assert pages(browser, "Key", tag="paged=never") == [[]] and "No key matches" in browser.text()
 
 
+@pytest.mark.long
 def test_backups_and_proposals_read_as_on_the_command_line(browser, own_cluster, start_agent, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     agent, cli, custodians = (start_agent(own_cluster, args=CONSOLE), own_cluster.cli, ("legal", "security"))
@@ -618,6 +626,7 @@ def test_backups_and_proposals_read_as_on_the_command_line(browser, own_cluster,
     assert 'Action::"sign"' in browser.texts("pre")[0]
 
 
+@pytest.mark.long
 def test_the_verdict_and_margins_follow_the_nodes(browser, cluster):
     browser.reload_until("/", "Healthy")
     assert set(browser.column("Margin", "Margins")) == {"+1"}

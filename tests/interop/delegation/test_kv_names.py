@@ -79,7 +79,7 @@ def test_the_keys_of_the_cluster_are_no_transit_keys(site):
 
 
 AUTHORITIES = {
-    "pki": ("root/generate/internal", {"common_name": "CA", "key_type": "ec"}),
+    "pki": ("root/generate/internal", {"common_name": "CA", "key_type": "ed25519"}),
     "ssh": ("config/ca", {"key_type": "ed25519"}),
 }
 

@@ -313,6 +313,7 @@ def test_no_mount_is_moved_into_a_tenant_by_its_name(move, cluster, name, tmp_pa
     assert move.new.get(f"{name}/{name}/kv/data/db")["data"] == {"v": VALUE}
 
 
+@pytest.mark.long
 def test_a_leading_at_sign_is_carried_both_ways_unless_it_names_a_mount(move, own_cluster, tmp_path):
     old, paths = move.old, ["@types/npm", "@shop", "+40types+@/npm", "@shop/db", "+40shop+@/db"]
     old.put("sys/mounts/shop", type="kv-v2")
@@ -441,6 +442,7 @@ def test_a_terminal_gets_a_progress_bar(move):
     assert b"secrets [" in shown and b"Nothing is left behind" in shown, shown
 
 
+@pytest.mark.long
 def test_versions_keep_their_numbers(move):
     old, new = move.old, move.new
     old.put("secret/metadata/many", max_versions=30)
@@ -468,6 +470,7 @@ def test_versions_keep_their_numbers(move):
     assert new.get("secret/data/brief")["metadata"]["deletion_time"]
 
 
+@pytest.mark.long
 def test_a_repeated_move_catches_up_and_keeps_what_the_target_has_changed(move):
     old, new = move.old, move.new
     old.put("sys/mounts/plain", type="kv")
@@ -508,6 +511,7 @@ def test_a_repeated_move_catches_up_and_keeps_what_the_target_has_changed(move):
     assert current == {"behind": "old", "ahead": "new", "forked": "new", "rotated": "old"}
 
 
+@pytest.mark.long
 def test_secrets_wait_for_their_lifetime_and_warnings_are_repeated(move):
     old, new = move.old, move.new
     old.put("secret/config", delete_version_after="1h")
@@ -639,6 +643,7 @@ def test_roles_that_identity_may_restrict_wait_for_a_decision(move):
     assert held("--ignore-identity") == set() and move.copied() == {"role": 6, "group": 1}
 
 
+@pytest.mark.long
 def test_what_the_token_cannot_read_is_listed(move):
     old = move.old
     for path in ("open", "closed", "hidden/a"):
