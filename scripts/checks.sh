@@ -19,13 +19,6 @@ one_compiler() {
     { printf 'Dockerfile and docs/install.md must name Rust %s, as Cargo.toml does\n' "${version%.*}"; return 1; }
 }
 
-# The flag is added on the command line, so that only the documentation itself is made anew.
-# The pages stay in the shared build directory, so that a checkout without target/ documents only the crates that changed.
-documentation() {
-  cargo doc "${ALL[@]}" --no-deps --target-dir "${CARGO_HOME:-$HOME/.cargo}/symbolon-build/checked-docs" \
-    --config 'build.rustdocflags=["--cfg", "tokio_unstable", "-D", "warnings"]'
-}
-
 # build_outputs SUBCOMMAND [ARGUMENTS] : where the build scripts of the dependencies put their output, for this kind of cargo call.
 build_outputs() {
   cargo "$1" "${ALL[@]}" --quiet --message-format=json "${@:2}" |
@@ -66,7 +59,6 @@ source_checks() {
 # These take turns at cargo's lock.
 cargo_checks() {
   part clippy cargo clippy "${ALL[@]}" --all-targets -- -D warnings
-  part doc documentation
   doctests
   part api scripts/api.sh
   part once built_once

@@ -3,7 +3,7 @@
 #
 #   scripts/test.sh                       all but the long tests
 #   scripts/test.sh --checks              those, with the linters and the API check
-#   scripts/test.sh --long                the long tests, and those of --strict
+#   scripts/test.sh --long                the long tests, those of --strict, and rustdoc
 #   scripts/test.sh --strict              the tests of the first form that take a cluster, each with a strict one
 #   scripts/test.sh --test e2e shares::   whatever these arguments of `cargo test` select
 #
@@ -49,6 +49,13 @@ nextest() {
 queue() { part "$1" nextest "$@"; }
 
 doctests() { part doctests cargo test "${ALL[@]}" --no-fail-fast --doc; }
+
+# The flag is added on the command line, so that only the documentation itself is made anew.
+# The pages stay in the shared build directory, so that a checkout without target/ documents only the crates that changed.
+documentation() {
+  cargo doc "${ALL[@]}" --no-deps --target-dir "${CARGO_HOME:-$HOME/.cargo}/symbolon-build/checked-docs" \
+    --config 'build.rustdocflags=["--cfg", "tokio_unstable", "-D", "warnings"]'
+}
 
 # interop PART MARKERS WORKERS : the tests of tests/interop that the marker expression selects.
 interop() { part "$1" scripts/interop.sh --all -m "$2" --quiet --numprocesses "$3" --junit-xml "$RESULTS/$1.xml"; }
@@ -117,6 +124,7 @@ case ${1:-} in
     prepare
     part tools scripts/interop.sh --install-long
     part jemalloc cargo check "${ALL[@]}" --features jemalloc
+    part doc documentation
     queue docker real-time "$DOCKER"
     # Every test of the simulation runs again, with more seeds, and every page of the manual on five nodes.
     SYMBOLON_SCALE=long run_tests "($LONG or package(sim) or test(/^guides::/))" long
