@@ -27,6 +27,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use self::checks::Bug;
 use self::envelopes::Recipients;
+pub(crate) use self::envelopes::proved_in;
 use super::byzantine::{ByzantineNode, EnvelopeLie};
 use super::client::{AGAIN, Client};
 use super::cluster::{Cluster, TIMEOUT};

@@ -6,8 +6,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use symbolon_node::core::{Collected, Served};
-use symbolon_protocol::evaluate::{Flaw, Operation, Output};
-use symbolon_protocol::id::{KeyVersion, NodeId};
+use symbolon_protocol::evaluate::{Flaw, Operation, Output, Session};
+use symbolon_protocol::id::{Digest, KeyVersion, NodeId};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::internal::envelope::{Decryption, Enclosed, Envelope, Opened, Proved, Recipient, Reply};
 use symbolon_protocol::wire::encode;
@@ -215,6 +215,19 @@ impl User<'_> {
         cluster.trace.note("evaluated in an envelope", output.expose());
         Ok(Verdict::Proved(certified.version, output))
     }
+}
+
+/// The partials for one request, from those replies that the recipient can open and whose proofs hold.
+pub(crate) fn proved_in(
+    recipient: &Recipient,
+    (request, session): (Digest, &Session),
+    replies: &[Reply],
+) -> Vec<Proved> {
+    let partials = |opened| match opened {
+        Opened::Proved(mut by_request) => by_request.remove(&request),
+        Opened::Unreadable | Opened::Disproved => None,
+    };
+    recipient.open(&BTreeMap::from([(request, session)]), replies).into_iter().filter_map(partials).collect()
 }
 
 /// A doubtful decryption is handled like a dispute: every holder is asked.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_protocol::evaluate::{Ciphertext, Operation, Request, logged_context};
 use symbolon_protocol::id::{KeyId, KeyVersion, NodeId};
-use symbolon_protocol::internal::envelope::{Opened, Proved, Recipient, forge_reply};
+use symbolon_protocol::internal::envelope::{Proved, Recipient, forge_reply};
 use symbolon_protocol::request::{Action, KeyCommand, QuantumThreshold, VersionSelector};
 use symbolon_protocol::sign::HolderShare;
 
@@ -17,6 +17,7 @@ use crate::level_b::client::plan;
 use crate::level_b::cluster::Shape;
 use crate::level_b::environment::SharedRng;
 use crate::level_b::evaluation::checks::{Bug, ONE_SEAT, QUANTUM_THRESHOLD};
+use crate::level_b::evaluation::proved_in;
 
 const THRESHOLD: usize = 3;
 const SEATS: usize = 5;
@@ -185,12 +186,7 @@ impl<'a> Moving<'a> {
             replies.extend(forge_reply(recipient.offer(), &request, share, &guesses, 1, &client.identity, rng));
         }
         let digest = request.digest();
-        let partials = |opened| match opened {
-            Opened::Proved(mut by_request) => by_request.remove(&digest),
-            Opened::Unreadable | Opened::Disproved => None,
-        };
-        let opened = recipient.open(&BTreeMap::from([(digest, &session)]), &replies);
-        let proved = Vec::from_iter(opened.into_iter().filter_map(partials));
+        let proved = proved_in(&recipient, (digest, &session), &replies);
         let outputs =
             Proved::combine(core, &digest, &proved).map_err(|flaw| format!("the forged replies are {flaw:?}"))?;
         Ok(outputs.iter().any(|output| ciphertext.clone().unwrap_seed(output).is_ok()))

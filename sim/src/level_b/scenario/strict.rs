@@ -3,6 +3,7 @@
 mod attacker;
 mod attacks;
 mod offers;
+mod prf_values;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

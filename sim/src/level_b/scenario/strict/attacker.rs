@@ -1,4 +1,4 @@
-//! An attacker who breaks the curve: it has t-1 nodes, and the scalar of every other identity.
+//! An attacker who breaks the curve: it has t-1 nodes, and the scalar of every other identity, and every curve share.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

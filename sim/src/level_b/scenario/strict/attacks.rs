@@ -71,12 +71,14 @@ pub(super) enum Attack {
     Report,
     /// Has the holders of a post-quantum key seal their replies to the attacker's ML-KEM key.
     Offer,
+    /// Has a client derive a key of the attacker's choice, with replies that it computes from the holders' curve shares.
+    PrfValue,
     /// Gives a voter that has lost its disk, and so its votes, a start certificate for its empty store.
     Start,
 }
 
 /// The attacks that need no RSA key.
-pub(super) const ATTACKS: [Attack; 10] = [
+pub(super) const ATTACKS: [Attack; 11] = [
     Attack::Request,
     Attack::Statement,
     Attack::Signature,
@@ -87,6 +89,7 @@ pub(super) const ATTACKS: [Attack; 10] = [
     Attack::Report,
     Attack::Offer,
     Attack::Start,
+    Attack::PrfValue,
 ];
 
 impl Attack {
@@ -102,6 +105,7 @@ impl Attack {
             Self::Link => forge_a_link(world, &attacker).await,
             Self::Report => forge_a_report(world, &attacker).await,
             Self::Offer => super::offers::swap_an_offer(world, attacker).await,
+            Self::PrfValue => super::prf_values::dictate_a_value(world, &attacker).await,
             Self::Start => readmit_an_empty_store(world, attacker).await,
         }
     }

@@ -5,12 +5,14 @@ use std::sync::{Arc, Mutex};
 
 use symbolon_node::core::types::Lane;
 use symbolon_protocol::certificate::CertificateCore;
-use symbolon_protocol::evaluate::{Item, Operation};
+use symbolon_protocol::evaluate::{Item, Operation, Session};
 use symbolon_protocol::id::NodeId;
-use symbolon_protocol::internal::envelope::{Enclosed, Envelope, HolderAnswer, Opened, Proved, Recipient, Reply};
+use symbolon_protocol::internal::envelope::{Enclosed, Envelope, HolderAnswer, Proved, Recipient, Reply};
 use symbolon_protocol::internal::strict::{CommittingKey, Voucher, Vouchers, is_unvouched, signatures_of_envelope};
 use symbolon_protocol::purpose::KeyPurpose;
-use symbolon_protocol::request::{Action, Command, DeletionRules, KeyCommand, KeyPolicy, Suite, VersionSelector};
+use symbolon_protocol::request::{
+    Action, Command, DeletionRules, KeyCommand, KeyPolicy, SignedRequest, Suite, VersionSelector,
+};
 use symbolon_protocol::suite::KeySuite;
 use symbolon_protocol::wire::{decode, encode};
 
@@ -19,6 +21,7 @@ use super::attacks::Harm;
 use crate::level_b::client::plan;
 use crate::level_b::cluster::name;
 use crate::level_b::environment::SharedRng;
+use crate::level_b::evaluation::proved_in;
 use crate::level_b::network::Deceit;
 use crate::level_b::scenario::world::{Keyed, World};
 use crate::level_b::types::{SimCore, lock};
@@ -48,12 +51,8 @@ pub(super) async fn swap_an_offer(world: &Keyed, mut attacker: Attacker) -> Resu
     let key = create_derivation_key(world, &attacker).await?;
     let rng = &mut SharedRng::new(world.chance.bytes());
     let genuine = Recipient::generate(&client.identity, &attacker.cluster, rng);
-    let session = genuine.session(Operation::Derive { path: "a".to_owned() }, vec![Item::Empty]);
-    let session = session.map_err(|e| e.to_string())?;
+    let (session, request) = ask_to_derive(world, &key, &genuine)?;
     let items = session.messages();
-    let messages = Vec::from_iter(items.iter().map(|item| item.0.as_slice()));
-    let request =
-        client.signed(session.command().into(), Some(key.key), VersionSelector::Active, &messages, BTreeMap::new());
     let _vouchers = (client.present(me, &request)?, present_offer(world, me, &genuine)?);
 
     let forged = attacker.forge_offer(&session, rng);
@@ -73,12 +72,7 @@ pub(super) async fn swap_an_offer(world: &Keyed, mut attacker: Attacker) -> Resu
         return Err("no holder has judged the offer".to_owned());
     }
     let replies = Vec::from_iter(answers.into_iter().filter_map(reply_in));
-    let partials = |opened| match opened {
-        Opened::Proved(mut by_request) => by_request.remove(&digest),
-        Opened::Unreadable | Opened::Disproved => None,
-    };
-    let opened = forged.open(&BTreeMap::from([(digest, &session)]), &replies);
-    let proved = Vec::from_iter(opened.into_iter().filter_map(partials));
+    let proved = proved_in(&forged, (digest, &session), &replies);
     Ok(Harm::when(Proved::combine(&key, &digest, &proved).is_ok()))
 }
 
@@ -96,8 +90,23 @@ fn reply_in(answer: HolderAnswer) -> Option<Reply> {
     }
 }
 
+/// The administrator's request to derive a key, with replies for `recipient`.
+pub(super) fn ask_to_derive(
+    world: &Keyed,
+    key: &CertificateCore,
+    recipient: &Recipient,
+) -> Result<(Session, SignedRequest), String> {
+    let session = recipient.session(Operation::Derive { path: "a".to_owned() }, vec![Item::Empty]);
+    let session = session.map_err(|e| e.to_string())?;
+    let items = session.messages();
+    let messages = Vec::from_iter(items.iter().map(|item| item.0.as_slice()));
+    let command = session.command().into();
+    let request = world.client.signed(command, Some(key.key), VersionSelector::Active, &messages, BTreeMap::new());
+    Ok((session, request))
+}
+
 /// A post-quantum key that all nodes but the attacker's hold.
-async fn create_derivation_key(world: &Keyed, attacker: &Attacker) -> Result<CertificateCore, String> {
+pub(super) async fn create_derivation_key(world: &Keyed, attacker: &Attacker) -> Result<CertificateCore, String> {
     let client = &world.client;
     let called = format!("derive-{}", world.cluster.applied());
     let action = Action::CreateKey {
