@@ -3,6 +3,7 @@
 mod attacks;
 mod backups;
 mod frozen;
+mod import_offers;
 mod reply_keys;
 mod switch;
 

@@ -9,7 +9,7 @@ use super::attempt::own_votes;
 use super::{Effect, Host};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{KeyId, KeyVersion};
-use crate::base::identity::{PublicKey, Signature};
+use crate::base::identity::{Identity, PublicKey, Signature};
 use crate::base::step::Step;
 use crate::base::table::StoreFault;
 use crate::base::wire::{Wire as _, joined};
@@ -37,6 +37,13 @@ pub struct Offer {
 crate::wire_struct!(Offer { ceremony, record, key, signature });
 
 impl Offer {
+    /// Signs an offer as the holder with this identity.
+    #[must_use]
+    pub fn new(ceremony: Ceremony, record: ImportRecord, key: SealingKey, holder: &Identity) -> Self {
+        let signature = holder.sign_tagged(OFFER, &ceremony.cluster, &joined!(ceremony, record, key));
+        Self { ceremony, record, key, signature }
+    }
+
     /// Whether the holder with this identity signed the offer.
     #[must_use]
     pub fn is_signed_by(&self, holder: &PublicKey) -> bool {
@@ -90,9 +97,7 @@ impl OneTimeKeys {
                 rng.fill_bytes(seed.as_mut_slice());
                 OpeningKey::from_seed(&seed)
             });
-            let key = key.public();
-            let signature = host.identity().sign_tagged(OFFER, &ceremony.cluster, &joined!(ceremony, record, key));
-            Offer { ceremony, record, key, signature }
+            Offer::new(ceremony, record, key.public(), host.identity())
         }))
     }
 

@@ -4,12 +4,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use curve25519_dalek::Scalar;
 use rand_core::OsRng;
 use symbolon_client::Name;
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::evaluate::{Item, Operation, Request, Session};
+use symbolon_protocol::id::NodeId;
 use symbolon_protocol::identity::Identity;
-use symbolon_protocol::internal::envelope::{Enclosed, Envelope, EnvelopeAnswer, Opened, Recipient, forge_reply};
+use symbolon_protocol::internal::envelope::{
+    Enclosed, Envelope, EnvelopeAnswer, Opened, Outcome, Recipient, forge_reply,
+};
 use symbolon_protocol::internal::strict::{
     CommittingKey, Strictness, Voucher, Vouchers, forging_identity, is_unvouched,
 };
@@ -28,7 +32,12 @@ fn only_a_strict_cluster_withstands_swapped_offers_and_forged_agreements() {
     for mut cluster in [Cluster::start(3), strict_cluster()] {
         let is_exposed = !Strictness::of(cluster.genesis()).is_strict();
         assert_eq!(swaps_an_offer(&cluster), is_exposed);
-        assert_eq!(dictates_a_prf_value(&mut cluster), is_exposed);
+        let key = create(&cluster, "encrypt");
+        let shares = steal_shares(&mut cluster, &key);
+        for disguise in [Disguise::BothHolders, Disguise::OnlyHolder] {
+            let holders = disguise.holders(&cluster, &key, shares);
+            assert_eq!(dictates_a_prf_value(&cluster, holders, disguise.refusal()), is_exposed, "{disguise:?}");
+        }
     }
 }
 
@@ -98,36 +107,93 @@ fn swaps_an_offer(cluster: &Cluster) -> bool {
     reads_replies(&forging_identity(&client))
 }
 
-/// Node 3, which is no holder, answers in the names of both holders with a PRF key of its own.
-fn dictates_a_prf_value(cluster: &mut Cluster) -> bool {
-    let key = create(cluster, "encrypt");
-    let holders = [1, 2].map(|node| {
-        cluster.stop(node);
-        let share = stopped::share(&cluster.config(node), &key).unwrap();
-        cluster.rejoin(node);
-        (*share.expose(), forging_identity(&cluster.identity(node)))
-    });
-    let lie = move |call: &SignCall, reply: SignReply| {
-        let (Ok(Envelope { offer, requests }), Ok(mut answer)) =
-            (decode(&call.envelope), decode::<EnvelopeAnswer>(&reply.envelope))
-        else {
-            return reply;
-        };
-        let request = Request::new(requests[0].request.verify_command(&key.cluster).unwrap(), &requests[0].items);
-        let request = request.unwrap();
-        for genuine in &mut answer.replies {
-            let (share, forger) = &holders[usize::from(genuine.node.get()) - 1];
-            let share = HolderShare::new(genuine.node, (*share).into(), &key).unwrap();
-            *genuine = forge_reply(&offer, &request, share, &[[66; 32]], 1, forger, &mut OsRng).unwrap();
+/// How node 3, which is no holder, replies with a PRF key of its own.
+#[derive(Clone, Copy, Debug)]
+enum Disguise {
+    /// In the names of both holders, with their shares.
+    BothHolders,
+    /// In its own name and with its own voucher, as the only holder of the whole scalar.
+    OnlyHolder,
+}
+
+impl Disguise {
+    /// Those in whose names it replies: each with its share, the core that fits that share, and the identity that signs.
+    fn holders(self, cluster: &Cluster, key: &CertificateCore, shares: [[u8; 32]; 2]) -> Vec<Holder> {
+        match self {
+            Self::BothHolders => {
+                let holder = |(node, share): (&NodeId, _)| {
+                    let identity = forging_identity(&cluster.identity(node.get().into()));
+                    Holder { node: *node, share, core: key.clone(), identity }
+                };
+                key.roster.iter().zip(shares).map(holder).collect()
+            }
+            Self::OnlyHolder => {
+                let [first, second] = shares.map(|share| Scalar::from_canonical_bytes(share).unwrap());
+                let node = NodeId::new(3).unwrap();
+                let mut core = key.clone();
+                core.roster[0] = node;
+                core.verifying_shares[0] = key.public_key;
+                vec![Holder { node, share: (first + first - second).to_bytes(), core, identity: cluster.identity(3) }]
+            }
         }
-        SignReply { envelope: encode(&answer).into(), ..reply }
+    }
+
+    const fn refusal(self) -> &'static str {
+        match self {
+            Self::BothHolders => "an invalid contribution in the name of",
+            Self::OnlyHolder => "holders that no certificate names",
+        }
+    }
+}
+
+struct Holder {
+    node: NodeId,
+    share: [u8; 32],
+    core: CertificateCore,
+    identity: Identity,
+}
+
+fn steal_shares(cluster: &mut Cluster, key: &CertificateCore) -> [[u8; 32]; 2] {
+    [1, 2].map(|node| {
+        cluster.stop(node);
+        let share = stopped::share(&cluster.config(node), key).unwrap();
+        cluster.rejoin(node);
+        *share.expose()
+    })
+}
+
+/// Puts these holders' replies in place of the genuine ones, with such vouchers as their identities can make.
+fn replace_replies(holders: &[Holder], call: &SignCall, reply: SignReply) -> SignReply {
+    let (Ok(Envelope { offer, requests }), Ok(mut answer)) =
+        (decode(&call.envelope), decode::<EnvelopeAnswer>(&reply.envelope))
+    else {
+        return reply;
     };
+    let cluster = holders[0].core.cluster;
+    let request = Request::new(requests[0].request.verify_command(&cluster).unwrap(), &requests[0].items).unwrap();
+    let mut vouchers = Vouchers::from_field(&reply.vouchers).unwrap();
+    answer.replies.clear();
+    for Holder { node, share, core, identity } in holders {
+        let share = HolderShare::new(*node, (*share).into(), core).unwrap();
+        let forged = forge_reply(&offer, &request, share, &[[66; 32]], 1, identity, &mut OsRng).unwrap();
+        let agreement = forged.agreement.signed_by(identity.public()).signature;
+        vouchers.merge(&Vouchers::of_own(identity, &cluster, &agreement).unwrap());
+        answer.replies.push(forged);
+    }
+    if let Outcome::Served { replies, .. } = &mut answer.outcomes[0] {
+        *replies = (0..).take(holders.len()).collect();
+    }
+    SignReply { envelope: encode(&answer).into(), vouchers: vouchers.to_field().into(), ..reply }
+}
+
+fn dictates_a_prf_value(cluster: &Cluster, holders: Vec<Holder>, refusal: &str) -> bool {
     let address = cluster.free_address();
     let liar = Liar::start_at(&address, cluster.genesis(), &cluster.identity(3), &cluster.endpoint(3));
+    let lie = move |call: &SignCall, reply| replace_replies(&holders, call, reply);
     liar.tell(Lies { sign: Some(Box::new(lie)), ..Lies::default() });
     let sealed = cluster.cli().endpoints(&[address]).feed(b"text", &["encrypt", "encrypt", "-", "--timeout", "3"]);
     if sealed.code != 0 {
-        sealed.says("an invalid contribution in the name of");
+        sealed.says(refusal);
         return false;
     }
     // It is under the attacker's key, and not under the cluster's.
