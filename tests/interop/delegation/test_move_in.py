@@ -442,7 +442,6 @@ def test_a_terminal_gets_a_progress_bar(move):
     assert b"secrets [" in shown and b"Nothing is left behind" in shown, shown
 
 
-@pytest.mark.long
 def test_versions_keep_their_numbers(move):
     old, new = move.old, move.new
     old.put("secret/metadata/many", max_versions=30)
@@ -470,7 +469,6 @@ def test_versions_keep_their_numbers(move):
     assert new.get("secret/data/brief")["metadata"]["deletion_time"]
 
 
-@pytest.mark.long
 def test_a_repeated_move_catches_up_and_keeps_what_the_target_has_changed(move):
     old, new = move.old, move.new
     old.put("sys/mounts/plain", type="kv")
