@@ -58,7 +58,9 @@ impl Evaluated {
 impl Client {
     /// The certified id of a key that serves an operation.
     pub(crate) async fn key_for(&self, name: &Name, operation: &Operation) -> Result<KeyId, Error> {
-        let id = Trust::certified_id(&*self.look_up_for(name, Need::Use).await?)?;
+        // One node could hide that the key was rotated or its threshold raised, and breaking the curve gives the old shares.
+        let need = if self.trust().strictness().is_strict() { Need::View } else { Need::Use };
+        let id = Trust::certified_id(&*self.look_up_for(name, need).await?)?;
         operation.check_key(&id, name)?;
         Ok(id)
     }
@@ -216,12 +218,17 @@ impl Rpc for Exchange<'_> {
     /// A holder whose contribution is invalid is excluded, and the coordinator asked again. The next coordinator starts without
     /// exclusions, because this one may have spoiled the contributions itself.
     async fn send(&self, link: &Link, budget: Duration) -> Result<Self::Reply, Status> {
-        let recipient = self.recipient.clone().filter(|_| link.takes_envelopes());
+        // Only replies to an envelope are vouched. Whoever breaks the curve could forge any other under a replaced,
+        // classical version, and then read the new data.
+        let recipient = match self.client.trust().is_strict() && *self.session.operation() != Operation::Agree {
+            true => Some(self.recipient_for_envelope()),
+            false => self.recipient.clone().filter(|_| link.takes_envelopes()),
+        };
         let mut terms = Terms { recipient, excluded: BTreeSet::new(), asks_everyone: false };
         loop {
             let received = match self.ask(link, budget, &terms).await {
                 Err(status) if terms.recipient.is_none() && needs_envelope(&from_status(&status)) => {
-                    terms.recipient = self.recipient.clone().or_else(|| Some(self.client.recipient_for(self.session)));
+                    terms.recipient = Some(self.recipient_for_envelope());
                     continue;
                 }
                 received => received?,
@@ -257,6 +264,10 @@ impl Rpc for Exchange<'_> {
 }
 
 impl Exchange<'_> {
+    fn recipient_for_envelope(&self) -> Arc<Recipient> {
+        self.recipient.clone().unwrap_or_else(|| self.client.recipient_for(self.session))
+    }
+
     async fn ask(&self, link: &Link, budget: Duration, terms: &Terms) -> Result<Received, Status> {
         let &Terms { ref recipient, ref excluded, asks_everyone } = terms;
         let request = self.signed.clone();
@@ -306,7 +317,7 @@ impl Exchange<'_> {
                     Ok(partials) => partials,
                     Err(invalid) => return Ok(Checked::Invalid(*invalid)),
                 };
-                if certified.core.is_post_quantum()
+                if (certified.core.is_post_quantum() || self.client.trust().is_strict())
                     && let Some(node) = self.find_impostor(partials, &beside.vouchers)?
                 {
                     return Ok(Checked::Invalid(Invalid { node, is_signed: false }));
@@ -373,30 +384,29 @@ impl Exchange<'_> {
             let message = format!("version {version} answered, and version {newest} has taken its place");
             return Err(Refusal::new(ErrorCode::EpochChanged, message));
         }
-        if certificate.is_empty() {
+        let certified = if certificate.is_empty() {
             let known = self.known.clone().filter(|known| known.core.version == version);
-            return known.ok_or_else(|| bad(format!("shows no certificate for version {version}")));
-        }
-        let certificate: KeyCertificate = read("key certificate", certificate)?;
-        trust.take_activations(proof)?;
-        let certified =
-            trust.check_on(Basis::Proof, &certificate, &self.key, &certificate.core.name, version)?.ed25519();
-        let certified = Arc::new(certified.ok_or_else(|| bad("shows the certificate of another suite"))?);
+            known.ok_or_else(|| bad(format!("shows no certificate for version {version}")))?
+        } else {
+            let certificate: KeyCertificate = read("key certificate", certificate)?;
+            trust.take_activations(proof)?;
+            let certified = trust.check_on(Basis::Proof, &certificate, &self.key, &certificate.core.name, version)?;
+            Arc::new(certified.ed25519().ok_or_else(|| bad("shows the certificate of another suite"))?)
+        };
         // An earlier epoch may have had a lower threshold, and whoever breaks the curve can compute its shares.
-        let known = self.client.key_cache().certified(self.key, Some(version)).filter(|_| trust.is_strict());
-        if known.is_some_and(|known| known.core.epoch > certified.core.epoch) {
+        if trust.is_strict() && trust.knows_later_epoch(&certified.core) {
             let message = format!("version {version} answered with the certificate of an earlier epoch");
             return Err(Refusal::new(ErrorCode::EpochChanged, message));
         }
-        self.client.key_cache().insert_certified(&certified);
+        if !certificate.is_empty() {
+            self.client.key_cache().insert_certified(&certified);
+        }
         Ok(certified)
     }
 
-    /// Whether a strict cluster's PRF values come from too few of the holders that the certificate names.
+    /// Whether a strict cluster's partials come from too few of the holders that the certificate names.
     fn lacks_certified_quorum(&self, Certified { core, .. }: &Certified, partials: &[Proved]) -> bool {
-        self.client.trust().is_strict()
-            && core.is_post_quantum()
-            && !Proved::has_certified_quorum(core, &self.members(), partials)
+        self.client.trust().is_strict() && !Proved::has_certified_quorum(core, &self.members(), partials)
     }
 
     /// A holder in whose name somebody else sealed a reply.

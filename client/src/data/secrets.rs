@@ -141,11 +141,13 @@ impl Client {
             );
         }
         // The cluster checks the write, so one node may prepare it. Only a majority is believed that it cannot be made.
-        let prepare = SecretCommand::Prepare { path: path.clone(), key: options.key.clone() };
-        let check = |reply: v1::QueryReply| self.check_next(path, options.key.as_ref(), read(NEXT, &reply.answer)?);
-        let mut next = self.read_one(Query::of, self.prepare(prepare)?, check).await?.for_check();
+        // But a node that breaks the curve would name a classical key, and read the ciphertext of the refused write.
+        let mut is_confirmed = self.trust().strictness().is_strict();
+        let mut next = match is_confirmed {
+            true => Box::pin(self.next_secret(path, options.key.as_ref())).await?,
+            false => self.next_secret_by_one_node(path, options.key.as_ref()).await?,
+        };
         let mut retries = Retries::default();
-        let mut is_confirmed = false;
         loop {
             let error = match self.try_put(&next, value, options).await {
                 Err(error) if may_be_false(&error) && !error.may_take_effect() => error,
@@ -449,6 +451,16 @@ impl Client {
         Ok((id, key))
     }
 
+    async fn next_secret_by_one_node(
+        &self,
+        path: &SecretPath,
+        key: Option<&Name>,
+    ) -> Result<(SecretId, VerifiedKey), Error> {
+        let request = self.prepare(SecretCommand::Prepare { path: path.clone(), key: key.cloned() })?;
+        let check = |reply: v1::QueryReply| self.check_next(path, key, read(NEXT, &reply.answer)?);
+        Ok(self.read_one(Query::of, request, check).await?.for_check())
+    }
+
     fn check_next(
         &self,
         path: &SecretPath,
@@ -458,7 +470,7 @@ impl Client {
         if next.id.path != *path || key.is_some_and(|key| *key != next.key.name) {
             return Err(bad("answered for another secret or key"));
         }
-        // A majority confirms the whole answer.
+        // In a strict cluster, a majority confirms the whole answer.
         let key = self.trust().check_key_on(Basis::Signatures, next.key, 0, 0)?;
         key.view.current.map_or(Ok(()), |version| key.demand(version))?;
         Ok((next.id, key))

@@ -30,7 +30,7 @@ use symbolon_protocol::certificate::{CertificateCore, CertificateError, KeyCerti
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::history::Leaf;
-use symbolon_protocol::id::{ClusterId, Digest, KeyId, KeyVersion, Name, NodeId};
+use symbolon_protocol::id::{ClusterId, Digest, Epoch, KeyId, KeyVersion, Name, NodeId};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::internal::backup::staged_refusal;
 use symbolon_protocol::internal::strict::{
@@ -118,10 +118,17 @@ pub struct Trust {
 
 #[derive(Debug, Default)]
 struct ProvenKey {
-    versions: BTreeMap<KeyVersion, VerifyingKey>,
+    versions: BTreeMap<KeyVersion, ProvenVersion>,
     /// The newest version that is known to have been active. A certificate does not show that: a version that was
     /// revoked while staged has one too.
     newest: Option<KeyVersion>,
+}
+
+#[derive(Debug)]
+struct ProvenVersion {
+    public_key: VerifyingKey,
+    /// The latest epoch whose certificate has been verified.
+    epoch: Epoch,
 }
 
 impl Trust {
@@ -473,19 +480,36 @@ impl Trust {
     }
 
     /// Pins the public key of a verified certificate's version on first sight, and returns whether `public_key` is the
-    /// pinned one.
+    /// pinned one. If so, it notes the certificate's epoch.
     fn matches_pinned_key(&self, core: &CertificateCore, public_key: &VerifyingKey) -> bool {
         let mut public_keys = lock(&self.public_keys);
         if public_keys.len() >= PUBLIC_KEYS && !public_keys.contains_key(&core.key) {
             public_keys.clear();
         }
         let versions = &mut public_keys.entry(core.key).or_default().versions;
-        versions.entry(core.version).or_insert_with(|| public_key.clone()) == public_key
+        let first = || ProvenVersion { public_key: public_key.clone(), epoch: core.epoch };
+        let proven = versions.entry(core.version).or_insert_with(first);
+        if proven.public_key != *public_key {
+            return false;
+        }
+        proven.epoch = proven.epoch.max(core.epoch);
+        true
     }
 
-    /// Notes the current version of a key that a majority has shown.
+    /// Whether a certificate of a later epoch of this version has been verified.
+    pub(crate) fn knows_later_epoch(&self, core: &CertificateCore) -> bool {
+        let public_keys = lock(&self.public_keys);
+        let proven = public_keys.get(&core.key).and_then(|key| key.versions.get(&core.version));
+        proven.is_some_and(|proven| proven.epoch > core.epoch)
+    }
+
+    /// Notes the current version of a key that a majority has shown. That proves its certificate, on any [`Basis`].
     pub(crate) fn note_current(&self, key: &VerifiedKey) {
-        key.any_current().inspect(|current| self.note_served(&key.view.id, current.core.version));
+        if let Some(current) = key.any_current()
+            && self.matches_pinned_key(&current.core, &current.public_key)
+        {
+            self.note_served(&key.view.id, current.core.version);
+        }
     }
 
     /// Notes that a version has been active. A certificate does not show that: a staged version has one too.

@@ -12,7 +12,6 @@ use symbolon_protocol::fresh::Report;
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::identity::Identity;
 use symbolon_protocol::internal::config::{Configuration, KeyConfiguration, Piece};
-use symbolon_protocol::internal::import::Offer;
 use symbolon_protocol::readiness::ProblemView;
 use symbolon_protocol::state::view::{KeyView, MembersView, StatusView};
 use symbolon_protocol::wire::{Wire, decode, encode};
@@ -43,8 +42,13 @@ const REPLY_BYTES: usize = 32 << 20;
 pub type KeyLie = Box<dyn Fn(KeyView) -> KeyView + Send>;
 /// What is answered to a call in place of signatures or contributions.
 pub type SignLie = Box<dyn Fn(&SignCall, SignReply) -> SignReply + Send>;
-/// What is shown in place of a holder's offer for an import.
-pub type OfferLie = Box<dyn Fn(Offer) -> Offer + Send>;
+/// What is given in place of the encoded answer to a query, if the lie is about such an answer.
+pub type QueryLie = Box<dyn Fn(&[u8]) -> Option<Vec<u8>> + Send>;
+
+/// A lie about every answer to a query that decodes as `T`.
+pub fn about<T: Wire>(lie: impl Fn(T) -> T + Send + 'static) -> QueryLie {
+    Box::new(move |answer| Some(encode(&lie(decode(answer).ok()?))))
+}
 
 /// What a [`Liar`] changes; without any it passes everything on as it is.
 #[derive(Default)]
@@ -55,8 +59,8 @@ pub struct Lies {
     pub key: Option<KeyLie>,
     /// In every answer to a request for signatures or contributions.
     pub sign: Option<SignLie>,
-    /// In every offer for an import.
-    pub import_offer: Option<OfferLie>,
+    /// In the answer to any other query.
+    pub query: Option<QueryLie>,
     /// In its status, and in its list of problems.
     pub status: Option<fn(&mut StatusView, &mut Vec<ProblemView>)>,
     /// In the cluster's configuration.
@@ -295,12 +299,10 @@ impl Symbolon for Proxy {
     async fn query(&self, request: Request<QueryCall>) -> Answer<QueryReply> {
         let query = request.into_inner();
         let mut reply = self.conduct(&query.call.clone().unwrap_or_default(), self.honest().query(query)).await?;
-        let Lies { configuration, key_rules, pieces, ref import_offer, .. } =
-            *self.telling.lies.lock().expect("a sound lie");
+        let Lies { configuration, key_rules, pieces, ref query, .. } = *self.telling.lies.lock().expect("a sound lie");
         let answer = &reply.answer;
         let lied = falsified(answer, configuration).or(falsified(answer, key_rules)).or(falsified(answer, pieces));
-        let offer = import_offer.as_ref().zip(decode(answer).ok()).map(|(lie, offer)| encode(&lie(offer)));
-        if let Some(answer) = lied.or(offer) {
+        if let Some(answer) = lied.or_else(|| query.as_ref()?(answer)) {
             reply.answer = answer.into();
             self.telling.told.fetch_add(1, Ordering::SeqCst);
         }

@@ -4,13 +4,15 @@ use symbolon_protocol::backup::envelope::OpeningKey;
 use symbolon_protocol::identity::Identity;
 use symbolon_protocol::internal::import::Offer;
 use symbolon_protocol::internal::strict::{Strictness, forging_identity};
-use symbolon_tests::liar::{Liar, Lies};
+use symbolon_tests::liar::{Liar, Lies, about};
 use symbolon_tests::{Cluster, Output, Shell};
 
 use crate::import::ALLOW;
 
 /// What node 1 says of a share that was sealed to the attacker's key.
 const SENT_TO_THE_ATTACKER: &str = "the imported share does not open";
+/// An importer that cannot reach a holder tries again for half of this time.
+const BRIEFLY: &str = "--timeout 6";
 
 #[test]
 fn only_a_strict_cluster_withstands_a_swapped_offer_for_an_import() {
@@ -21,29 +23,44 @@ fn only_a_strict_cluster_withstands_a_swapped_offer_for_an_import() {
         drop(honest);
         let sh = Shell::new(cluster.cli());
         sh.ok(ALLOW);
+        let scene = Scene { cluster: &cluster, sh: &sh, hidden: &hidden };
 
         let forger = forging_identity(&cluster.identity(1));
-        import_past(&cluster, &sh, (&forger, &hidden), "forged").says(match Strictness::of(cluster.genesis()) {
-            Strictness::Off => SENT_TO_THE_ATTACKER,
-            Strictness::Strict => "does not vouch for this connection",
-        });
-        // The attacker holds node 3, so it can vouch for connections in that name.
-        import_past(&cluster, &sh, (&cluster.identity(3), &hidden), "misrouted").says("has an unexpected identity");
+        match Strictness::of(cluster.genesis()) {
+            Strictness::Off => scene.import(&forger, "forged", "--timeout 60").says(SENT_TO_THE_ATTACKER),
+            Strictness::Strict => scene.import(&forger, "forged", BRIEFLY).says("does not vouch for this connection"),
+        };
+        // The attacker holds node 3, so it can vouch for connections in that name. An endpoint takes any member's.
+        let accomplice = cluster.identity(3);
+        let unlisted = format!("{BRIEFLY} --endpoints {},{}", cluster.endpoint(2), cluster.endpoint(3));
+        scene.import(&accomplice, "unlisted", &unlisted).says("has an unexpected identity");
+        let listed = format!("{BRIEFLY} --endpoints {},{}", cluster.endpoint(2), cluster.endpoint(1));
+        scene.import(&accomplice, "listed", &listed).says("has an unexpected identity");
     }
 }
 
-/// Imports a key while the attacker answers at the address of node 1 with this identity, and passes calls on to that
-/// node's `hidden` address.
-fn import_past(cluster: &Cluster, sh: &Shell, (identity, hidden): (&Identity, &str), key: &str) -> Output {
-    let forger = forging_identity(&cluster.identity(1));
-    let swap = move |Offer { ceremony, record, .. }| {
-        Offer::new(ceremony, record, OpeningKey::from_seed(&[66; 32]).public(), &forger)
-    };
-    let liar = Liar::start_at(&cluster.endpoint(1), cluster.genesis(), identity, hidden);
-    liar.tell(Lies { import_offer: Some(Box::new(swap)), ..Lies::default() });
-    let endpoints = [2, 3].map(|node| cluster.endpoint(node)).join(",");
-    sh.run(&format!(
-        "openssl genpkey -algorithm ed25519 -out {key}.pem
-         symbolon key import {key} {key}.pem --roster node1,node2,node3 --endpoints {endpoints} --timeout 4"
-    ))
+struct Scene<'a> {
+    cluster: &'a Cluster,
+    sh: &'a Shell,
+    /// Where node 1 really listens.
+    hidden: &'a str,
+}
+
+impl Scene<'_> {
+    /// Fails to import a key, while the attacker answers at the address of node 1 with this identity.
+    fn import(&self, identity: &Identity, key: &str, options: &str) -> Output {
+        let Self { cluster, sh, hidden } = self;
+        let forger = forging_identity(&cluster.identity(1));
+        let swap = move |Offer { ceremony, record, .. }| {
+            Offer::new(ceremony, record, OpeningKey::from_seed(&[66; 32]).public(), &forger)
+        };
+        let liar = Liar::start_at(&cluster.endpoint(1), cluster.genesis(), identity, hidden);
+        liar.tell(Lies { query: Some(about(swap)), ..Lies::default() });
+        let import = sh.run(&format!(
+            "openssl genpkey -algorithm ed25519 -out {key}.pem
+             symbolon key import {key} {key}.pem --roster node1,node2,node3 --threshold 2 {options}"
+        ));
+        assert_ne!(import.code, 0, "{import}");
+        import
+    }
 }

@@ -2,14 +2,14 @@
 //! Each attack must work on a cluster that is not strict.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 
 use curve25519_dalek::Scalar;
 use rand_core::OsRng;
-use symbolon_client::Name;
+use symbolon_client::{Name, VerifiedKey};
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::evaluate::{Item, Operation, Request, Session};
-use symbolon_protocol::id::NodeId;
+use symbolon_protocol::id::{Epoch, NodeId};
 use symbolon_protocol::identity::Identity;
 use symbolon_protocol::internal::envelope::{
     Enclosed, Envelope, EnvelopeAnswer, Opened, Outcome, Recipient, forge_reply,
@@ -19,10 +19,11 @@ use symbolon_protocol::internal::strict::{
 };
 use symbolon_protocol::request::{Action, Command, MessageDigest, RequestBody, SignedRequest, VersionSelector};
 use symbolon_protocol::sign::HolderShare;
+use symbolon_protocol::state::secrets::view::NextSecret;
 use symbolon_protocol::wire::{decode, encode};
 use symbolon_rpc::v1::{SignCall, SignReply};
-use symbolon_tests::liar::{Liar, Lies};
-use symbolon_tests::{Cluster, Raw, body, stopped};
+use symbolon_tests::liar::{Liar, Lies, about};
+use symbolon_tests::{Cluster, Output, PATIENCE, Raw, body, stopped, wait_until};
 use tokio::runtime::Runtime;
 
 use super::strict_cluster;
@@ -38,6 +39,8 @@ fn only_a_strict_cluster_withstands_swapped_offers_and_forged_agreements() {
             let holders = disguise.holders(&cluster, &key, shares);
             assert_eq!(dictates_a_prf_value(&cluster, holders, disguise.refusal()), is_exposed, "{disguise:?}");
         }
+        assert_eq!(replays_a_certificate(&cluster), is_exposed);
+        assert_eq!(chooses_the_key_of_a_secret(&cluster), is_exposed);
     }
 }
 
@@ -45,8 +48,16 @@ fn only_a_strict_cluster_withstands_swapped_offers_and_forged_agreements() {
 fn create(cluster: &Cluster, purpose: &str) -> CertificateCore {
     let command = format!("key create {purpose} --purpose {purpose} --post-quantum --threshold 2 --roster node1,node2");
     cluster.cli().ok(&Vec::from_iter(command.split(' ')));
-    let show = async { cluster.cli().library().await.show_key(&Name::new(purpose).unwrap()).await };
-    Runtime::new().unwrap().block_on(show).unwrap().any_current().unwrap().core.clone()
+    current_core(cluster, purpose)
+}
+
+fn current_key(cluster: &Cluster, key: &str) -> VerifiedKey {
+    let show = async { cluster.cli().library().await.show_key(&Name::new(key).unwrap()).await };
+    Runtime::new().unwrap().block_on(show).unwrap()
+}
+
+fn current_core(cluster: &Cluster, key: &str) -> CertificateCore {
+    current_key(cluster, key).any_current().unwrap().core.clone()
 }
 
 fn request_for(cluster: &Cluster, key: &CertificateCore, session: &Session, client: &Identity) -> SignedRequest {
@@ -121,11 +132,11 @@ impl Disguise {
     fn holders(self, cluster: &Cluster, key: &CertificateCore, shares: [[u8; 32]; 2]) -> Vec<Holder> {
         match self {
             Self::BothHolders => {
-                let holder = |(node, share): (&NodeId, _)| {
-                    let identity = forging_identity(&cluster.identity(node.get().into()));
-                    Holder { node: *node, share, core: key.clone(), identity }
+                let holder = |(node, share): (u16, _)| {
+                    let identity = forging_identity(&cluster.identity(node.into()));
+                    Holder { node: NodeId::new(node).unwrap(), share, core: key.clone(), identity }
                 };
-                key.roster.iter().zip(shares).map(holder).collect()
+                [1, 2].into_iter().zip(shares).map(holder).collect()
             }
             Self::OnlyHolder => {
                 let [first, second] = shares.map(|share| Scalar::from_canonical_bytes(share).unwrap());
@@ -175,7 +186,8 @@ fn replace_replies(holders: &[Holder], call: &SignCall, reply: SignReply) -> Sig
     answer.replies.clear();
     for Holder { node, share, core, identity } in holders {
         let share = HolderShare::new(*node, (*share).into(), core).unwrap();
-        let forged = forge_reply(&offer, &request, share, &[[66; 32]], 1, identity, &mut OsRng).unwrap();
+        let prf_keys = Vec::from_iter(core.is_post_quantum().then_some([66; 32]));
+        let forged = forge_reply(&offer, &request, share, &prf_keys, 1, identity, &mut OsRng).unwrap();
         let agreement = forged.agreement.signed_by(identity.public()).signature;
         vouchers.merge(&Vouchers::of_own(identity, &cluster, &agreement).unwrap());
         answer.replies.push(forged);
@@ -186,17 +198,104 @@ fn replace_replies(holders: &[Holder], call: &SignCall, reply: SignReply) -> Sig
     SignReply { envelope: encode(&answer).into(), vouchers: vouchers.to_field().into(), ..reply }
 }
 
-fn dictates_a_prf_value(cluster: &Cluster, holders: Vec<Holder>, refusal: &str) -> bool {
-    let address = cluster.free_address();
-    let liar = Liar::start_at(&address, cluster.genesis(), &cluster.identity(3), &cluster.endpoint(3));
-    let lie = move |call: &SignCall, reply| replace_replies(&holders, call, reply);
-    liar.tell(Lies { sign: Some(Box::new(lie)), ..Lies::default() });
-    let sealed = cluster.cli().endpoints(&[address]).feed(b"text", &["encrypt", "encrypt", "-", "--timeout", "3"]);
-    if sealed.code != 0 {
-        sealed.says(refusal);
-        return false;
+fn replying(lie: impl Fn(&SignCall, SignReply) -> SignReply + Send + 'static) -> Lies {
+    Lies { sign: Some(Box::new(lie)), ..Lies::default() }
+}
+
+/// Node 3 as the client's only endpoint.
+struct Coordinator<'a> {
+    cluster: &'a Cluster,
+    address: String,
+    liar: Liar,
+}
+
+impl<'a> Coordinator<'a> {
+    fn start(cluster: &'a Cluster) -> Self {
+        let address = cluster.free_address();
+        let liar = Liar::start_at(&address, cluster.genesis(), &cluster.identity(3), &cluster.endpoint(3));
+        Self { cluster, address, liar }
     }
+
+    fn run(&self, command: &[&str], lies: Lies) -> Output {
+        self.liar.tell(lies);
+        self.cluster.cli().endpoints(std::slice::from_ref(&self.address)).feed(b"text", command)
+    }
+
+    /// The ciphertext, unless the client refuses a reply with this cause. It may then succeed at another node.
+    fn deceive(&self, key: &str, cause: &str, lies: Lies) -> Option<Vec<u8>> {
+        // A client that refuses the replies goes on asking until its time is up.
+        let is_strict = self.cluster.cli().json(&["status"])["strict"] == true;
+        let sealed = self.run(&["encrypt", key, "-", "--timeout", if is_strict { "3" } else { "60" }], lies);
+        (!sealed.stderr.contains(cause)).then(|| sealed.exits(0).stdout)
+    }
+
+    /// Serves an encryption honestly, and returns a lie that puts its version and certificate into a later reply.
+    fn record(&self, key: &str) -> impl Fn(SignReply) -> SignReply + use<> {
+        let (record, recorded) = mpsc::channel();
+        let listen = move |_: &SignCall, reply: SignReply| {
+            let outcomes = decode(&reply.envelope).map(|answer: EnvelopeAnswer| answer.outcomes).unwrap_or_default();
+            if let Some(served @ Outcome::Served { .. }) = outcomes.into_iter().next() {
+                record.send((served, reply.activations.clone())).unwrap();
+            }
+            reply
+        };
+        self.run(&["encrypt", key, "-"], replying(listen)).exits(0);
+        let (served, activations) = recorded.try_iter().last().unwrap();
+        move |reply| {
+            let Ok(answer) = decode::<EnvelopeAnswer>(&reply.envelope) else { return reply };
+            let answer = EnvelopeAnswer { outcomes: vec![served.clone()], ..answer };
+            SignReply { envelope: encode(&answer).into(), activations: activations.clone(), ..reply }
+        }
+    }
+}
+
+fn dictates_a_prf_value(cluster: &Cluster, holders: Vec<Holder>, cause: &str) -> bool {
+    let lie = move |call: &SignCall, reply| replace_replies(&holders, call, reply);
+    let Some(sealed) = Coordinator::start(cluster).deceive("encrypt", cause, replying(lie)) else { return false };
     // It is under the attacker's key, and not under the cluster's.
-    assert_ne!(cluster.cli().feed(&sealed.stdout, &["decrypt", "-"]).code, 0);
+    assert_ne!(cluster.cli().feed(&sealed, &["decrypt", "-"]).code, 0);
     true
+}
+
+/// Shows a key, and replies, as before its refresh.
+fn replays_a_certificate(cluster: &Cluster) -> bool {
+    let coordinator = Coordinator::start(cluster);
+    let replay = coordinator.record("encrypt");
+    let earlier = current_key(cluster, "encrypt").view;
+    cluster.cli().ok(&["key", "refresh", "encrypt"]);
+    wait_until("the new certificate", PATIENCE, || current_core(cluster, "encrypt").epoch > Epoch::FIRST);
+    let lies = Lies { key: Some(Box::new(move |_| earlier.clone())), ..replying(move |_, reply| replay(reply)) };
+    coordinator.deceive("encrypt", "the certificate of an earlier epoch", lies).is_some()
+}
+
+/// Tells the writer of a secret that the default key is the key `encrypt`, and is asked to seal with that.
+fn chooses_the_key_of_a_secret(cluster: &Cluster) -> bool {
+    cluster.cli().ok(&["key", "create", "secrets", "--purpose", "encrypt"]);
+    let chosen = current_key(cluster, "encrypt").view;
+    let id = chosen.id;
+    let (report, sealed_with) = mpsc::channel();
+    let listen = move |call: &SignCall, reply| {
+        let requests = decode(&call.envelope).map(|envelope: Envelope| envelope.requests).unwrap_or_default();
+        requests.iter().for_each(|one| report.send(one.request.unverified_body().unwrap().key).unwrap());
+        reply
+    };
+    let choose = move |mut next: NextSecret| {
+        next.key = chosen.clone();
+        next
+    };
+    let coordinator = Coordinator::start(cluster);
+    coordinator.run(&["secret", "put", "db"], Lies { query: Some(about(choose)), ..replying(listen) }).exits(0);
+    assert!(coordinator.liar.told() > 0);
+    sealed_with.try_iter().any(|key| key == Some(id))
+}
+
+/// Replies for a classical key of a cluster that has switched, with its holders' shares. If the client believed that, it
+/// could be kept on this version after a rotation, and the attacker would read what it encrypts.
+pub(super) fn forges_classical_replies(cluster: &mut Cluster, name: &str) -> bool {
+    let key = current_core(cluster, name);
+    assert!(!key.is_post_quantum());
+    let shares = steal_shares(cluster, &key);
+    let holders = Disguise::BothHolders.holders(cluster, &key, shares);
+    let lies = replying(move |call, reply| replace_replies(&holders, call, reply));
+    Coordinator::start(cluster).deceive(name, Disguise::BothHolders.refusal(), lies).is_some()
 }

@@ -7,6 +7,7 @@ use symbolon_tests::{Cluster, PATIENCE, Shell, wait_until};
 
 use super::attacks::check_attacks;
 use super::backups::{IS_RESTORED, strict_successor, with_backups};
+use super::reply_keys::forges_classical_replies;
 use crate::backup_service::{ONCE, files, restore};
 use crate::membership::{Newcomer, wait_member};
 use crate::suites::let_ann_approve;
@@ -42,7 +43,7 @@ fn pin(sh: &Shell) -> String {
 
 #[test]
 fn the_switch_locks_nobody_out_unasked_and_then_withstands_the_attacks() {
-    let cluster = Cluster::start(3);
+    let mut cluster = Cluster::start(3);
     let sh = Shell::new(cluster.cli());
     cluster.release_key(2);
     sh.ok("symbolon identity new --file app; symbolon client add app --public-key app.pub --role signer --key '*'
@@ -73,6 +74,7 @@ fn the_switch_locks_nobody_out_unasked_and_then_withstands_the_attacks() {
     sh.ok("symbolon cluster strict switch keys; symbolon cluster strict status --check; symbolon status")
         .prints(", strict,");
 
+    assert!(!forges_classical_replies(&mut cluster, "classic"));
     sh.ok("symbolon decrypt sealed | cmp - plain; symbolon key refresh release; symbolon key rotate classic
            for key in release hybrid; do symbolon sign $key plain --out - >/dev/null; done; symbolon audit verify --cluster");
     sh.fails(2, "commits to no ML-DSA key", "symbolon --identity app sign release plain --out -");
@@ -178,11 +180,7 @@ fn a_running_backup_service_follows_the_switch_and_a_restore_needs_the_pin() {
     sh.fails(5, "custodian `alice` is not known", "symbolon cluster strict switch keys");
     sh.ok("for name in alice bob carol; do symbolon custodian new $name --strict --existing --key $name.key --out $name.new; done
            symbolon custodian set --threshold 2 {alice,bob,carol}.new");
-    let is_ready = || {
-        // State time moves only with entries.
-        sh.ok("symbolon cluster strict declare");
-        status(&sh)["blockers"] == serde_json::json!([])
-    };
+    let is_ready = || status(&sh)["blockers"] == serde_json::json!([]);
     wait_until("the new custodians are in force", PATIENCE, is_ready);
     wait_until("the key is dealt to them", PATIENCE, is_written);
     kill(service.pid(), Signal::SIGSTOP).unwrap();

@@ -1,4 +1,4 @@
-//! An attacker who breaks the curve: it has t-1 nodes, and the scalar of every other identity, and every curve share.
+//! An attacker who breaks the curve: it has t-1 nodes, the scalar of every other identity, and any curve share that it asks for.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

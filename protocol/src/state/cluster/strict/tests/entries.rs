@@ -85,7 +85,7 @@ impl Signers {
     }
 }
 
-/// A payload of each kind, with as many signatures as it can have.
+/// A payload of each kind, with each decisive signature that it can have.
 fn examples(signers: &mut Signers) -> Vec<Payload> {
     let ceremony = generation::<Ed25519>(nodes(&[1, 2, 3]), 2);
     let key = ceremony.key;
