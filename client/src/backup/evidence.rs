@@ -49,6 +49,13 @@ impl Evidence {
         match state.basis.assurance() {
             Assurance::Curve if state.basis.digest.is_some_and(|digest| self.state_digests.contains(&digest)) => Ok(()),
             // The digest is not shown: it must be learned from somebody trusted, not copied from an error.
+            Assurance::Curve if !self.state_digests.is_empty() => Err(failed(
+                "this cluster is strict, and the handover has no vouchers, and another state digest than the one given",
+            )
+            .with_hint(
+                "a file, a folder and each --as-of have digests of their own: check which one the custodians dealt; if it \
+                 is the same, the handover may be forged",
+            )),
             Assurance::Curve => Err(failed(
                 "this cluster is strict, and the handover has neither vouchers nor a given state digest",
             )

@@ -51,6 +51,11 @@ impl Trust {
         if (is_open || followed.pin() == Some(pin)) && *self.pin.get_or_init(|| pin) == pin {
             return Ok(());
         }
+        if Strictness::of(&self.genesis).is_strict() {
+            let message = "the pin does not match this cluster, which was created strict and has none";
+            let hint = "remove the pin from --strict-pin, SYMBOLON_STRICT_PIN and the profile";
+            return Err(Error::new(ErrorCode::WrongCluster, message).with_hint(hint));
+        }
         let message = "the pin does not match the genesis file, or the changes of members that this machine has saved";
         let hint = "compare it with an administrator's `symbolon cluster strict status`, since a restored cluster has none; \
                     if it is right, delete this cluster's folder in ~/.local/state/symbolon";

@@ -76,7 +76,8 @@ fn step(blocker: &Blocker, membership: &Membership) -> String {
     match blocker {
         Blocker::Identity { client, is_essential } => format!(
             "create an identity with `symbolon identity new --strict --file FILE`, then have {who} run `symbolon client \
-             set-identity {client} --public-key FILE.pub --overlap 1h` and `symbolon cluster strict declare FILE.pub`{}",
+             set-identity {client} --public-key FILE.pub --overlap 1h` and `symbolon cluster strict declare FILE.pub`; \
+             if its identity was made with --strict, `declare` is enough{}",
             lock_out(client, *is_essential)
         ),
         Blocker::Factor { client, is_essential, .. } => format!(
@@ -234,7 +235,8 @@ async fn switch(context: &Context, args: Args) -> Done {
                 error.with_hint("`symbolon cluster strict status` lists everything, with the steps")
             }
             ErrorCode::PermissionDenied if !client.members().administrators.values().any(|key| *key == client.identity()) => error.with_hint(
-                "use an administrator's current identity; if that is new, have its `symbolon client set-identity` run again",
+                "an identity that was replaced cannot switch, even during its overlap: use the new one; if this is the new \
+                 one, have its `symbolon client set-identity` run again",
             ),
             _ => error,
         })?;

@@ -46,7 +46,7 @@ impl Client {
         if !was_strict && let Some(pin) = trust.followed().pin() {
             let message = format!(
                 "the cluster has switched to strictness, and shows the pin {pin}: if that is the one that `cluster strict \
-                 switch` printed, set SYMBOLON_STRICT_PIN"
+                 switch` prints, set SYMBOLON_STRICT_PIN"
             );
             self.report(&Refusal::new(ErrorCode::NotFresh, message).with(UNPINNED, Detail::Text(pin.to_string())));
         }

@@ -231,7 +231,7 @@ fn a_backup_without_vouchers_enters_a_strict_cluster_only_by_its_digest() {
     let cause = "neither vouchers nor a given state digest";
     sh.fails(6, cause, &restore(&new, "alice bob", ""));
     let apply = "symbolon restore apply alice.handover bob.handover --state-digest";
-    sh.fails(6, cause, &format!("{apply} {}", "ab".repeat(32)));
+    sh.fails(6, "another state digest than the one given", &format!("{apply} {}", "ab".repeat(32)));
     sh.ok(&format!("{apply} {digest}; {IS_RESTORED}")).says("a handover has no vouchers");
     sh.run("symbolon restore status").prints("rotate the `encrypt` and `derive` keys").prints("custodian set");
 }

@@ -185,7 +185,7 @@ fn advice(step: &RestoreStep, steps: &RestoreSteps, stage: Stage, client: &Clien
             of("reverted", CONFIRM.into(), "that leaves this client out, unless you add --client")
         }
         RestoreStep::Reverted { .. } => of("reverted", dismiss, "first repeat the change, if you want it"),
-        _ => of("lost", dismiss, "first repeat those changes that you still want"),
+        _ => of("lost", dismiss, "first make those changes that you still want"),
     }
 }
 

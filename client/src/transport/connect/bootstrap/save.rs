@@ -147,15 +147,18 @@ impl Bootstrap {
         }
         let profile = all.connection(Some(name))?;
         let genesis = profile.genesis_path()?;
-        let conflict = if !load_genesis(&genesis).is_ok_and(|found| found == self.genesis) {
-            "is not for this cluster"
+        let (conflict, hint) = if !load_genesis(&genesis).is_ok_and(|found| found == self.genesis) {
+            ("is not for this cluster", "choose another name with --save-as")
         } else if profile.identity_path()? != identity {
-            "has another identity"
+            (
+                "has another identity",
+                "give the profile's identity with --identity, or choose another name with --save-as",
+            )
         } else {
             return Ok(Some(genesis));
         };
         let error = Error::new(ErrorCode::AlreadyExists, format!("profile `{name}` exists, and {conflict}"));
-        Err(error.with_hint("choose another name with --save-as"))
+        Err(error.with_hint(hint))
     }
 
     /// The pin that a cluster which has switched needs, and that no other has.

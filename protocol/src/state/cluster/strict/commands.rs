@@ -46,7 +46,7 @@ impl Handler for StrictCommand {
 
     fn read(&self, tables: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
         match self {
-            Self::Show => Ok(encode(&switch::readiness(tables)?)),
+            Self::Show => Ok(encode(&switch::readiness(tables, cx.now_ms)?)),
             // These need the identity of the node.
             Self::AttestDealings { .. } | Self::AttestHistory { .. } => cx.not_from_tables(),
             Self::Declare(_) | Self::Switch(_) | Self::ConfirmFile(..) | Self::ConfirmDealings(..) => {

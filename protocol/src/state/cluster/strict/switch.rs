@@ -143,9 +143,11 @@ pub struct Readiness {
 }
 crate::wire_struct!(Readiness { is_strict, blockers });
 
-pub(super) fn readiness(tables: &impl Tables) -> Result<Readiness, StoreFault> {
+/// State time stands still in an idle cluster, so delays and overlaps are judged by the node's clock too.
+pub(super) fn readiness(tables: &impl Tables, now_ms: u64) -> Result<Readiness, StoreFault> {
     let is_strict = is_strict(tables)?;
-    let blockers = if is_strict { Vec::new() } else { blockers(tables, records::cluster(tables)?.time_ms)? };
+    let blockers =
+        if is_strict { Vec::new() } else { blockers(tables, records::cluster(tables)?.time_ms.max(now_ms))? };
     Ok(Readiness { is_strict, blockers })
 }
 

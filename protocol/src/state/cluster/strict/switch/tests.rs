@@ -94,7 +94,7 @@ fn a_switch_waits_for_the_last_change_of_the_members() {
     world.ask(remove(3));
     let mut request = complete_request(&world);
     request.nodes.remove(&node(3));
-    assert_eq!(readiness(&world.tables).unwrap().blockers, [Blocker::Members]);
+    assert_eq!(readiness(&world.tables, 0).unwrap().blockers, [Blocker::Members]);
     assert_eq!(submit(&mut world, request).unwrap_err().code, ErrorCode::OperationRunning);
 }
 
