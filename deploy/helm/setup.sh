@@ -78,7 +78,7 @@ check_genesis() {
   [[ $2 == "$(<"$genesis")" ]] || die "$1 belongs to another cluster than $genesis"
 }
 
-# Runs `symbolon` here, as the administrator, through a tunnel to the first node. `config` needs a majority, and so gets one to each.
+# Runs `symbolon` here, as the administrator, through a tunnel to each node: `config` and strict clusters need a majority.
 administer() (
   trap 'kill $(jobs -p) 2>/dev/null || true' EXIT
   endpoints=''
@@ -87,7 +87,6 @@ administer() (
     tunnel=$(mktemp "$work/tunnel.XXXXXX")
     "${kubectl[@]}" port-forward --address 127.0.0.1 "pod/$object" :7401 >"$tunnel" &
     endpoints+=,$(await "a tunnel to $object" grep -Eom 1 '127\.0\.0\.1:[0-9]+' "$tunnel") || exit
-    [[ $1 == config ]] || break
   done
   symbolon --genesis "$genesis" --endpoints "${endpoints#,}" "$@"
 )

@@ -6,7 +6,7 @@ import re
 import secrets
 from pathlib import Path
 
-from harness import BIN, ROOT, run, wait_for
+from harness import BIN, ROOT, STRICT, run, wait_for
 
 
 def restart_function():
@@ -18,7 +18,7 @@ def restart_function():
 class Administrator:
     """Has an identity in a new home directory, kubectl and the programs."""
 
-    def __init__(self, kubernetes, home, strict=False):
+    def __init__(self, kubernetes, home, strict=STRICT):
         self.home, self.genesis = home, home / ".config/symbolon/genesis"
         path = f"{BIN}:{Path(kubernetes.tool('kubectl')).parent}:{os.environ['PATH']}"
         self.env = kubernetes.env | {"HOME": str(home), "PATH": path}

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 import yaml
 
 from control_plane import ApiServer, Etcd
-from harness import ROOT, run
+from harness import ROOT, STRICT, run
 
 CHART = ROOT / "deploy/helm/symbolon"
 IMAGE = {"image": "symbolon:local"}
@@ -56,7 +56,8 @@ class Kubernetes:
 
     def install(self, namespace, release, values):
         """Installs or upgrades the release."""
-        self.helm(namespace, "upgrade", "--install", release, CHART, "--values=-", input=json.dumps(IMAGE | values))
+        values = IMAGE | {"strict": STRICT} | values
+        self.helm(namespace, "upgrade", "--install", release, CHART, "--values=-", input=json.dumps(values))
 
 
 @contextmanager

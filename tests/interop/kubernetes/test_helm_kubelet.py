@@ -18,7 +18,7 @@ import kubelets
 from administrator import Administrator, restart_function
 from chart import CHART
 from docker_pods import PREFIX, build_image, docker
-from harness import BIN, PATIENCE_SECONDS, eventually, run, wait_for
+from harness import BIN, PATIENCE_SECONDS, STRICT, eventually, run, wait_for
 from kubelets import is_ready
 
 pytestmark = pytest.mark.long
@@ -205,8 +205,8 @@ def test_a_pod_rejoins_at_another_address(release, application):
         release.kubectl("delete", "pod", "prod-1")
         after = release.wait_until_whole()["prod-1"]
     assert after["status"]["podIP"] != before["status"]["podIP"]
-    # This needs every node, and goes through the new address alone.
-    release.connect(after)
+    # This needs every node, and goes through the new address first. A strict client must also reach a majority.
+    release.connect(after, *([release.pods()["prod-0"]] if STRICT else []))
     release.alice.cli("key", "refresh", "release")
     assert release.alice.signs()
 

@@ -13,7 +13,7 @@ import requests
 from administrator import Administrator, restart_function
 from chart import control_plane
 from docker_pods import PREFIX, Machine, build_image, docker
-from harness import BIN, ROOT, free_ports, run, wait_for
+from harness import BIN, ROOT, STRICT, free_ports, run, wait_for
 
 pytestmark = pytest.mark.long
 
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.long
 class DockerAdministrator(Administrator):
     """Has the stand-in for kubectl."""
 
-    def __init__(self, kubernetes, home, strict=False):
+    def __init__(self, kubernetes, home, strict=STRICT):
         super().__init__(kubernetes, home, strict)
         kubectl = home / "bin/kubectl"
         kubectl.parent.mkdir()
@@ -41,6 +41,10 @@ class DockerAdministrator(Administrator):
     def connect(self, *pods):
         """To these nodes only, as through `kubectl port-forward`."""
         self.env["SYMBOLON_ENDPOINTS"] = ",".join("{}:{}".format(*pod.endpoint("client")) for pod in pods)
+
+    def connect_to_fewest(self, *pods):
+        """To the first of these nodes, unless the cluster is strict and so needs a majority."""
+        self.connect(*(pods if STRICT else pods[:1]))
 
     def restart_reaches_the_deletion(self, seconds):
         """Runs `restart` of the guide, with other ports. No pod is deleted."""
@@ -112,8 +116,8 @@ def check_agents(kubernetes, machine, alice):
     sealed = post(agents[0], "transit/encrypt/orders", {"plaintext": "aGk="}, token)["data"]
     assert post(agents[1], "transit/decrypt/orders", sealed, token)["data"]["plaintext"] == "aGk="
     for agent in agents:
-        # A network policy guards the metrics.
-        assert not re.findall(r"WARN (?!--metrics has no TLS).*", agent.log())
+        # A network policy guards the metrics, and in a strict cluster an agent names each listener beyond loopback.
+        assert not re.findall(r"WARN (?!--metrics has no TLS|the cluster is strict, but).*", agent.log())
         assert agent.delete() == 0
 
 
@@ -121,7 +125,7 @@ def check_backup(machine, alice):
     backup = machine.start("kms", "statefulset/prod-backup", 0)
     custodians = [alice.home / name for name in ("bob", "carol")]
     for custodian in custodians:
-        run("env", "-C", alice.home, BIN / "symbolon", "custodian", "new", custodian.name)
+        run("env", "-C", alice.home, BIN / "symbolon", "custodian", "new", *alice.new_flags, custodian.name)
     alice.cli("custodian", "set", "--threshold", "2", *(f"{custodian}.custodian" for custodian in custodians))
     alice.cli("cluster", "settings", "--recommended")
     # Returns once the service has written the key.
@@ -165,7 +169,7 @@ def test_a_release_is_founded_signs_and_outlives_restarts_and_a_lost_volume(kube
     assert (alice.genesis.read_text(), enrolment(nodes[1])) == (genesis, line)
     wait_until_ready(*nodes)
 
-    alice.connect(nodes[0])
+    alice.connect_to_fewest(*nodes)
     alice.wait_for_nodes(3)
     alice.cli("key", "create", "release", "--threshold", "2")
     assert alice.signs()
@@ -191,7 +195,7 @@ def test_a_release_is_founded_signs_and_outlives_restarts_and_a_lost_volume(kube
     nodes = [start(ordinal) for ordinal in range(3)]
     wait_until_ready(*nodes)
     assert '"level":"INFO"' in nodes[0].log()
-    alice.connect(nodes[0])
+    alice.connect_to_fewest(*nodes)
     assert alice.signs()
 
     # A pod without its volume is no member, and founds nothing.
@@ -212,6 +216,7 @@ def test_a_release_is_founded_signs_and_outlives_restarts_and_a_lost_volume(kube
     alice.cli("member", "remove", "prod-2", "--lost", "--confirm", "prod-2")
     alice.cli("member", "add", line, "--id", "4", "--ticket", ticket)
     alice.setup("--ticket", f"prod-2={ticket}", "kms/prod")
+    alice.connect_to_fewest(*nodes)
     alice.wait_for_nodes(3)
     alice.cli("key", "reshare", "release", "--roster", "prod-0,prod-1,prod-2")
 
@@ -246,7 +251,7 @@ def test_two_sites_with_passphrases_form_one_cluster_and_grow(kubernetes, machin
     sites = ("east/east/east", "cloud/west/west/west")
     assert "west-0.kms.test:7400" in alice.setup("--name", "prod", *sites).stdout
     assert "method passphrase" in nodes[2].exec("symbolond", "seal", "show", "--config", "/data/node/pod.toml").stdout
-    alice.connect(nodes[2])
+    alice.connect_to_fewest(*reversed(nodes))
     alice.wait_for_nodes(3)
     alice.cli("key", "create", "release", "--threshold", "3")
     assert alice.signs()
@@ -271,6 +276,7 @@ def test_two_sites_with_passphrases_form_one_cluster_and_grow(kubernetes, machin
     line.write_text(enrolment(added))
     alice.cli("member", "add", line, "--id", "4", "--ticket", ticket)
     alice.setup("--ticket", f"west-1={ticket}", sites[1])
+    alice.connect_to_fewest(*reversed(nodes), added)
     alice.wait_for_nodes(4)
     alice.cli("member", "remove", "east-1", "--drain")
     install("east", 1)
