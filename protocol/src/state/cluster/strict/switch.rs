@@ -143,7 +143,7 @@ pub struct Readiness {
 }
 crate::wire_struct!(Readiness { is_strict, blockers });
 
-/// State time stands still in an idle cluster, so delays and overlaps are judged by the node's clock too.
+/// State time lags by up to a minute in an idle cluster, so delays and overlaps end by the node's clock too.
 pub(super) fn readiness(tables: &impl Tables, now_ms: u64) -> Result<Readiness, StoreFault> {
     let is_strict = is_strict(tables)?;
     let blockers =
