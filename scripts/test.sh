@@ -4,7 +4,7 @@
 #   scripts/test.sh                       all but the long tests
 #   scripts/test.sh --checks              those, with the linters and the API check
 #   scripts/test.sh --long                the long tests, those of --strict, and rustdoc
-#   scripts/test.sh --strict              the tests of the first form that take a cluster, each with a strict one
+#   scripts/test.sh --strict              short and long tests with strict clusters, except those that need an ordinary one
 #   scripts/test.sh --test e2e shares::   whatever these arguments of `cargo test` select
 #
 # SYMBOLON_REQUIRE=docker,disk,clock,interop,memory fails the tests that would be skipped for lack of these.
@@ -70,8 +70,8 @@ run_tests() {
 
 run_strict_tests() {
   local -x SYMBOLON_TEST_STRICT=1
-  beside interop strict-interop 'not long and not ordinary' 2
-  queue strict-e2e real-time "binary(e2e) and not $LONG and not $ORDINARY"
+  beside interop strict-interop 'not ordinary' 2
+  queue strict-e2e real-time "binary(e2e) and not $ORDINARY"
   join_lanes
 }
 
@@ -133,6 +133,7 @@ case ${1:-} in
   --strict)
     source scripts/parts.sh strict
     prepare
+    part tools scripts/interop.sh --install-long
     run_strict_tests
     ;;
   *)

@@ -62,6 +62,10 @@ class ApiServer(Process):
         self.url = f"https://127.0.0.1:{port}"
         self.certificate, key = directory / "tls.crt", directory / "tls.key"
         run(BIN / "symbolon-agent", "--init", directory)  # for its certificate
+        # RSA, as kubeadm makes it. A strict cluster takes no token that is signed on a curve.
+        self.token_key = directory / "sa.key"
+        if not self.token_key.exists():
+            run("openssl", "genrsa", "-out", self.token_key, "2048")
         (directory / "tokens.csv").write_text(f"{self.token},admin,admin,system:masters\n")
         (directory / "encryption.yaml").write_text(ENCRYPTION_CONFIGURATION.format(socket=socket))
         flags = [
@@ -76,8 +80,8 @@ class ApiServer(Process):
             f"--tls-private-key-file={key}",
             f"--token-auth-file={directory}/tokens.csv",
             f"--service-account-issuer={issuer or self.url}",
-            f"--service-account-key-file={self.certificate}",
-            f"--service-account-signing-key-file={key}",
+            f"--service-account-key-file={self.token_key}",
+            f"--service-account-signing-key-file={self.token_key}",
             *more,
         ]
         super().__init__([tool("kube-apiserver"), *flags], directory / "kube-apiserver.log")

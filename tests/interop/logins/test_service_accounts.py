@@ -104,7 +104,7 @@ def test_a_real_api_server_ends_the_tokens_of_pods_and_secrets(add_account_role,
         private["service-account.uid"] = uid
         claims = {f"kubernetes.io/serviceaccount/{name}": value for name, value in private.items()}
         claims |= {"iss": LEGACY_ISSUER, "sub": ACCOUNT}
-        legacy = jwt.encode(claims, (tmp_path / "tls.key").read_text(), "ES256")
+        legacy = jwt.encode(claims, server.token_key.read_text(), "RS256")
         metadata = {"name": "web", "annotations": {"kubernetes.io/service-account.name": "web"}}
         data = {"token": b64encode(legacy.encode()).decode()}
         create("secrets", {"metadata": metadata, "type": "kubernetes.io/service-account-token", "data": data})

@@ -14,6 +14,7 @@ def protection(world, name):
 
 
 @pytest.mark.long
+@pytest.mark.ordinary
 def test_every_api_moves_to_post_quantum_versions(tmp_path):
     with World(tmp_path, service=False) as world:
         model = Model(world, random.Random(0))

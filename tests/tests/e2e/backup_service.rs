@@ -10,7 +10,7 @@ use symbolon_client::mounts::{Engine, Mount};
 use symbolon_protocol::backup::file::File as _;
 use symbolon_protocol::backup::handover::Invitation;
 use symbolon_protocol::id::NodeId;
-use symbolon_protocol::internal::backup::{Dealings, verify_index};
+use symbolon_protocol::internal::backup::{Dealings, DealingsFile, verify_index};
 use symbolon_tests::metrics::{ask, serve_metrics};
 use symbolon_tests::{Background, Cluster, PATIENCE, Shell, eventually, hurt, skip, wait_until, workspace};
 
@@ -480,8 +480,8 @@ fn the_service_outlasts_a_hanging_node_and_a_change_of_members() {
     let sh = prepared(&old);
     sh.ok("symbolon key create pair --purpose encrypt --threshold 2; symbolon encrypt pair plain --out first");
     let dealers = || {
-        let sets =
-            files(&sh, "dealings").into_iter().map(|path| Dealings::from_file(&fs::read(path).unwrap()).unwrap());
+        let read = |path| DealingsFile::from_file(&fs::read(path).unwrap()).unwrap().value;
+        let sets = files(&sh, "dealings").into_iter().map(read);
         let sets = sets.filter(|set| set.part.certificate.core.name.as_str() == "pair");
         sets.map(|set| set.part.dealings.keys().map(|node| node.get()).collect()).collect::<BTreeSet<Vec<_>>>()
     };

@@ -67,9 +67,9 @@ fn the_client_reads_every_file_as_editors_save_it() {
     sh.fails(2, "line 1 is not UTF-8", r"printf '// caf\xe9' | symbolon policy put p -");
 
     sh.ok(r#"field() { grep -o "\"$1\":\"[^\"]*" | cut -d'"' -f4; }
-        symbolon client add second --public-key openssh.pub --role auditor --key '*'
+        symbolon identity new --file second >&2; symbolon client add second --public-key second.pub --role auditor --key '*'
         plan=$(symbolon ceremony plan c --participant admin=node1,node2,node3 --participant second -o json | field digest)
-        symbolon --identity openssh ceremony confirm $plan; check=$(symbolon ceremony run $plan -o json | field check_value)
+        symbolon --identity second ceremony confirm $plan; check=$(symbolon ceremony run $plan -o json | field check_value)
         for k in 1 2 3; do symbolon ceremony attest c --node node$k --check "$check"; done
         symbolon ceremony record c --out record; echo >>record"#);
     assert_reads_variants(&sh, "record", "symbolon ceremony verify f");
@@ -77,7 +77,7 @@ fn the_client_reads_every_file_as_editors_save_it() {
     let peer = cluster.free_address();
     let client = cluster.free_address();
     sh.ok(&format!(
-        "symbolond init --dir n --name n --peer {peer} --client {client} --peer-bind {peer} --client-bind {client} |
+        "symbolond init $STRICT --dir n --name n --peer {peer} --client {client} --peer-bind {peer} --client-bind {client} |
            iconv -t UTF-16 | symbolon member add - --id 9 --learner --ticket n/ticket
          cp $SYMBOLON_GENESIS n/genesis; cp -r n saved"
     ));

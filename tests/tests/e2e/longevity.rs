@@ -80,7 +80,7 @@ fn of_versions(cli: &Cli, key: &str, field: &str) -> Vec<Value> {
 fn replace(cluster: &mut Cluster, sh: &Shell, (old, id): (usize, usize), address: &str) -> Background {
     let peer = cluster.free_address();
     sh.ok(&format!(
-        "symbolond init --dir node{id} --name node{id} --zone node{id} --peer {peer} --peer-bind {peer} \
+        "symbolond init $STRICT --dir node{id} --name node{id} --zone node{id} --peer {peer} --peer-bind {peer} \
              --client {address} --client-bind {address} >enrolment
          cp $SYMBOLON_GENESIS node{id}/genesis
          symbolon member add enrolment --id {id} --ticket ticket{id}"

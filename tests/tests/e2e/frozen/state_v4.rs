@@ -74,3 +74,9 @@ fn the_backup_file_of_state_version_4_restores() {
 fn the_backup_folder_of_state_version_4_restores() {
     RELEASE.assert_restores_whole("folder");
 }
+
+#[test]
+fn the_backups_of_state_version_4_restore_into_a_strict_cluster() {
+    RELEASE.assert_restores_into_a_strict_cluster("keys.backup");
+    RELEASE.assert_restores_into_a_strict_cluster("folder");
+}

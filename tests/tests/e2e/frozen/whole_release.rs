@@ -125,9 +125,38 @@ impl WholeRelease {
         database.assert_creates_user(sh);
     }
 
+    /// Restores a backup by its digest, since it has no vouchers. Only the new administrator can act there.
+    pub(super) fn assert_restores_into_a_strict_cluster(&self, backup: &str) {
+        let digest = format!(r#"$(symbolon backup verify {backup} -o json | grep -oP '"state_digest":"\K\w+')"#);
+        let Some(restored) = self.restore_with(backup, &["--strict"], &format!("--state-digest {digest}")) else {
+            return;
+        };
+        self.run(
+            &restored.sh,
+            "for key in ed25519 bip340; do verifies $key; done
+             symbolon sign rsa message --timeout 60 --format raw --out - | cmp - rsa.raw
+             symbolon decrypt data-3.age --context tenant=a | cmp - message
+             symbolon decrypt post-quantum.age | cmp - message",
+        );
+        restored.sh.fails(2, "commits to no ML-DSA key", "symbolon --identity signer sign ed25519 message --out -");
+    }
+
     pub(super) fn restore(&self, backup: &str) -> Option<Restored> {
+        let restored = self.restore_with(backup, &[], "")?;
+        self.run(
+            &restored.sh,
+            "for key in ed25519 bip340; do verifies $key --identity signer; done
+             symbolon decrypt data-3.age --context tenant=a --identity decrypter | cmp - message
+             symbolon decrypt inbox.age --key inbox | cmp - message
+             refused symbolon decrypt loose.age",
+        );
+        Some(restored)
+    }
+
+    /// Restores with further options for `dev init` and for `restore apply`.
+    fn restore_with(&self, backup: &str, init_options: &[&str], apply_options: &str) -> Option<Restored> {
         let ports = self.lock_ports();
-        let mut cluster = Cluster::made(NODES);
+        let mut cluster = Cluster::made_with(NODES, init_options);
         let unpacked = Shell::offline();
         extract(self.file, &unpacked.path(""));
         let files = unpacked.path("files");
@@ -141,17 +170,10 @@ impl WholeRelease {
              for name in alice bob; do
                symbolon restore deal {backup} --key $name.key --invitation invitation --fingerprint {} --out $name.handover
              done
-             symbolon restore apply *.handover
+             symbolon restore apply *.handover {apply_options}
              symbolon restore confirm --all",
             new.genesis.cluster_id()
         ));
-        self.run(
-            &sh,
-            "for key in ed25519 bip340; do verifies $key --identity signer; done
-             symbolon decrypt data-3.age --context tenant=a --identity decrypter | cmp - message
-             symbolon decrypt inbox.age --key inbox | cmp - message
-             refused symbolon decrypt loose.age",
-        );
         Some(Restored { sh, _cluster: new.cluster, _ports: ports })
     }
 }
