@@ -59,7 +59,8 @@ impl Client {
     /// The certified id of a key that serves an operation.
     pub(crate) async fn key_for(&self, name: &Name, operation: &Operation) -> Result<KeyId, Error> {
         // One node could hide that the key was rotated or its threshold raised, and breaking the curve gives the old shares.
-        let need = if self.trust().strictness().is_strict() { Need::View } else { Need::Use };
+        let is_protected = self.trust().strictness().is_strict() && *operation != Operation::Agree;
+        let need = if is_protected { Need::View } else { Need::Use };
         let id = Trust::certified_id(&*self.look_up_for(name, need).await?)?;
         operation.check_key(&id, name)?;
         Ok(id)
