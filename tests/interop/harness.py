@@ -22,7 +22,6 @@ ROOT = Path(__file__).resolve().parents[2]
 BIN = Path(os.environ.get("SYMBOLON_BIN") or ROOT / "target/debug").resolve()
 # Whether every cluster is strict.
 STRICT = "SYMBOLON_TEST_STRICT" in os.environ
-STRICT_FLAGS = ["--strict"] if STRICT else []
 # Only a broken test waits this long.
 PATIENCE_SECONDS = 120
 # Each pytest-xdist worker has its own ports: above those of the end-to-end tests, and below those of the frozen stores.
@@ -161,7 +160,7 @@ class Cluster:
         self._nodes: dict[int, Process] = {}
         count = len(self.NODES)
         base_port = str(free_ports(10 * (count + 1)))
-        options = ["--nodes", str(count), "--base-port", base_port, *STRICT_FLAGS]
+        options = ["--nodes", str(count), "--base-port", base_port, *(["--strict"] if STRICT else [])]
         run(BIN / "symbolond", "dev", "init", "--dir", directory, *options)
         try:
             self.start(*self.NODES)

@@ -18,7 +18,7 @@ from threading import Event
 
 import pytest
 
-from harness import BIN, STRICT_FLAGS, Agent, Process, run, wait_for
+from harness import BIN, STRICT, Agent, Process, run, wait_for
 from namespaces import inside, ip, network_namespace
 
 NODES = (1, 2, 3, 4, 5)
@@ -50,7 +50,7 @@ class Site:
             ip(namespace, "link set eth0 up", own, f"route add default via 10.9.{host}.1")
         stack.enter_context(inside(self.router))
         hosts = ",".join(map(address, NODES))
-        options = ["--nodes", str(len(NODES)), "--hosts", hosts, *STRICT_FLAGS]
+        options = ["--nodes", str(len(NODES)), "--hosts", hosts, *(["--strict"] if STRICT else [])]
         run(BIN / "symbolond", "dev", "init", "--dir", directory, *options)
         self.nodes = [stack.enter_context(self.start_node(node)) for node in NODES]
         wait_for("the nodes to reach each other", self.is_whole)
