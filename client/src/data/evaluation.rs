@@ -1,7 +1,7 @@
 //! The exchange behind encryption, derivation, key agreement and secrets: one request, and a result that is always proved.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use rand_core::OsRng;
@@ -11,7 +11,9 @@ use symbolon_protocol::evaluate::{
     self, Ciphertext, Contribution, Flaw, Item, Operation, Output, Session, logged_context,
 };
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, Name, NodeId, RequestId};
-use symbolon_protocol::internal::envelope::{Decryption, Enclosed, Proved, Recipient, needs_envelope};
+use symbolon_protocol::internal::envelope::{
+    Decryption, Enclosed, Proved, Recipient, SenderFlaw, Senders, needs_envelope,
+};
 use symbolon_protocol::internal::seats::HAS_THRESHOLD;
 use symbolon_protocol::internal::strict::{OwnSignature, Vouchers};
 use symbolon_protocol::payload;
@@ -59,11 +61,15 @@ impl Client {
     /// The certified id of a key that serves an operation.
     pub(crate) async fn key_for(&self, name: &Name, operation: &Operation) -> Result<KeyId, Error> {
         // One node could hide that the key was rotated or its threshold raised, and breaking the curve gives the old shares.
-        let is_protected = self.trust().strictness().is_strict() && *operation != Operation::Agree;
-        let need = if is_protected { Need::View } else { Need::Use };
+        let need = if self.resists_broken_curve(operation) { Need::View } else { Need::Use };
         let id = Trust::certified_id(&*self.look_up_for(name, need).await?)?;
         operation.check_key(&id, name)?;
         Ok(id)
+    }
+
+    /// Whether an operation must hold against an attacker who breaks the curve. Key agreement never can.
+    fn resists_broken_curve(&self, operation: &Operation) -> bool {
+        self.trust().strictness().is_strict() && *operation != Operation::Agree
     }
 
     /// Evaluates with a version of a key, by default the active one. If that needs approvals, they are asked for, once.
@@ -129,7 +135,7 @@ impl Client {
             ciphertexts,
             doubtful: &doubtful,
             session,
-            recipient,
+            recipient: recipient.map(OnceLock::from).unwrap_or_default(),
             signed,
             unvouched,
             items,
@@ -173,8 +179,8 @@ fn version_in(error: &Error) -> Option<KeyVersion> {
 struct Exchange<'a> {
     client: &'a Client,
     session: &'a Arc<Session>,
-    /// The keys for the request's replies, if it can go in an envelope.
-    recipient: Option<Arc<Recipient>>,
+    /// The keys for the request's replies in envelopes: the client's shared ones, or its own once it needs them.
+    recipient: OnceLock<Arc<Recipient>>,
     signed: SignedRequest,
     /// In a strict cluster, the signatures of the request.
     unvouched: Vec<OwnSignature>,
@@ -221,14 +227,14 @@ impl Rpc for Exchange<'_> {
     async fn send(&self, link: &Link, budget: Duration) -> Result<Self::Reply, Status> {
         // Only replies to an envelope are vouched. Whoever breaks the curve could forge any other under a replaced,
         // classical version, and then read the new data.
-        let recipient = match self.client.trust().is_strict() && *self.session.operation() != Operation::Agree {
+        let recipient = match self.client.resists_broken_curve(self.session.operation()) {
             true => Some(self.recipient_for_envelope()),
-            false => self.recipient.clone().filter(|_| link.takes_envelopes()),
+            false => self.recipient.get().filter(|_| link.takes_envelopes()).cloned(),
         };
         let mut terms = Terms { recipient, excluded: BTreeSet::new(), asks_everyone: false };
         loop {
             let received = match self.ask(link, budget, &terms).await {
-                Err(status) if terms.recipient.is_none() && needs_envelope(&from_status(&status)) => {
+                Err(status) if terms.recipient.is_none() && self.is_sent_back_for_envelope(&status) => {
                     terms.recipient = Some(self.recipient_for_envelope());
                     continue;
                 }
@@ -265,8 +271,13 @@ impl Rpc for Exchange<'_> {
 }
 
 impl Exchange<'_> {
+    /// Whether a refusal asks for an envelope, and the request can go in one. Holders refuse key agreement there.
+    fn is_sent_back_for_envelope(&self, status: &Status) -> bool {
+        needs_envelope(&from_status(status)) && *self.session.operation() != Operation::Agree
+    }
+
     fn recipient_for_envelope(&self) -> Arc<Recipient> {
-        self.recipient.clone().unwrap_or_else(|| self.client.recipient_for(self.session))
+        Arc::clone(self.recipient.get_or_init(|| self.client.recipient_for(self.session)))
     }
 
     async fn ask(&self, link: &Link, budget: Duration, terms: &Terms) -> Result<Received, Status> {
@@ -318,14 +329,11 @@ impl Exchange<'_> {
                     Ok(partials) => partials,
                     Err(invalid) => return Ok(Checked::Invalid(*invalid)),
                 };
-                if (certified.core.is_post_quantum() || self.client.trust().is_strict())
-                    && let Some(node) = self.find_impostor(partials, &beside.vouchers)?
-                {
-                    return Ok(Checked::Invalid(Invalid { node, is_signed: false }));
-                }
-                let has_seats = certified.core.seats().is_some();
-                if has_seats && !Proved::are_seated(&certified.core, &self.members(), partials) {
-                    return Err(uncertified_holders(*version));
+                match self.check_senders(&certified, partials, &beside.vouchers) {
+                    Ok(()) => {}
+                    Err(SenderFlaw::Unknown) => return Err(newer(self.client.members().version + 1)),
+                    Err(SenderFlaw::Impostor(node)) => return Ok(Checked::Invalid(Invalid { node, is_signed: false })),
+                    Err(SenderFlaw::Uncertified) => return Err(uncertified_holders(*version)),
                 }
                 let outputs = match self.combine(&certified, partials) {
                     Ok(Decryption::Certain(outputs)) => Ok(outputs),
@@ -339,9 +347,6 @@ impl Exchange<'_> {
                 };
                 match outputs {
                     Err(Flaw::Disputed) => return Ok(Checked::Disputed),
-                    Ok(_) if !has_seats && self.lacks_certified_quorum(&certified, partials) => {
-                        return Err(uncertified_holders(*version));
-                    }
                     Ok(_) if partials.len() > certified.core.threshold.get() => {
                         self.report_outvoted(&certified, partials)
                     }
@@ -367,10 +372,6 @@ impl Exchange<'_> {
         if best.as_ref().is_none_or(|(_, fewest)| shut < *fewest) {
             *best = Some((evaluated, shut));
         }
-    }
-
-    fn members(&self) -> Vec<NodeId> {
-        self.client.trust().membership().members.keys().copied().collect()
     }
 
     /// The certificate under which a reply is judged: the one in it, or the one that was known.
@@ -405,22 +406,11 @@ impl Exchange<'_> {
         Ok(certified)
     }
 
-    /// Whether a strict cluster's partials come from too few of the holders that the certificate names.
-    fn lacks_certified_quorum(&self, Certified { core, .. }: &Certified, partials: &[Proved]) -> bool {
-        self.client.trust().is_strict() && !Proved::has_certified_quorum(core, &self.members(), partials)
-    }
-
-    /// A holder in whose name somebody else sealed a reply.
-    fn find_impostor(&self, partials: &[Proved], vouchers: &Vouchers) -> Result<Option<NodeId>, Refusal> {
+    fn check_senders(&self, certified: &Certified, partials: &[Proved], vouchers: &Vouchers) -> Result<(), SenderFlaw> {
         let trust = self.client.trust();
-        for one in partials {
-            let holder = trust.member_key(one.node()).ok_or_else(|| newer(trust.membership().version + 1))?;
-            let lacks_voucher = trust.scope().is_some_and(|scope| !one.is_vouched_by(holder, scope, vouchers));
-            if lacks_voucher || !one.is_agreed_by(&holder, &trust.cluster()) {
-                return Ok(Some(one.node()));
-            }
-        }
-        Ok(None)
+        let members = Vec::from_iter(trust.membership().members.keys().copied());
+        let senders = Senders { scope: trust.scope(), members: &members, identity_of: &|node| trust.member_key(node) };
+        senders.check(&certified.core, partials, vouchers)
     }
 
     fn report_outvoted(&self, certified: &Certified, partials: &[Proved]) {

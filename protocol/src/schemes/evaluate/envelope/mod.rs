@@ -7,7 +7,7 @@
 //! client       Recipient::session    requests that name the reply key of its Offer, in an Envelope
 //! coordinator  Tally                 one for each request; one HolderCall for all that go to the same holder
 //! holder       Prover                takes each through `release`, then proves and seals all partials in one Reply
-//! client       Recipient::open       checks each Reply's proof; Proved::combine then serves each request
+//! client       Recipient::open       checks each Reply's proof; Senders::check and Proved::combine then serve each request
 //! ```
 
 mod holder;
@@ -15,6 +15,7 @@ mod proof;
 mod recipient;
 mod reply_key;
 mod seats;
+mod senders;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,6 +24,7 @@ pub use self::holder::{Partials, Prover, forge_reply};
 pub use self::recipient::{Opened, Proved, Recipient};
 pub use self::reply_key::{Agreement, Offer, REPLY_KEY_MS, ReplyKeys};
 pub use self::seats::Decryption;
+pub use self::senders::{SenderFlaw, Senders};
 use super::Call;
 pub use super::collector::Tally;
 use crate::base::error::{Detail, ErrorCode, Refusal};

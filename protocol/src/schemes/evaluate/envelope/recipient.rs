@@ -212,27 +212,24 @@ impl Proved {
 
     /// Whether `holder` signed the key agreement under which these partials arrived. PRF values count only if it did,
     /// since no proof covers them.
-    #[must_use]
-    pub fn is_agreed_by(&self, holder: &PublicKey, cluster: &ClusterId) -> bool {
+    pub(crate) fn is_agreed_by(&self, holder: &PublicKey, cluster: &ClusterId) -> bool {
         let (offer, agreed) = &self.channel;
         agreed.is_signed_by(holder, cluster, offer, self.node)
     }
 
     /// Whether `holder` vouches for the key agreement under which these partials arrived.
-    #[must_use]
-    pub fn is_vouched_by(&self, holder: PublicKey, scope: &VoucherScope, vouchers: &Vouchers) -> bool {
+    pub(super) fn is_vouched_by(&self, holder: PublicKey, scope: &VoucherScope, vouchers: &Vouchers) -> bool {
         vouchers.find(scope, &self.channel.1.agreement.signed_by(holder)).is_some()
     }
 
-    /// Whether the PRF values that [`Proved::combine`] takes come from a threshold of the certificate's own holders
+    /// Whether [`Proved::combine`] would take its result from less than a threshold of the certificate's own holders
     /// that are still `members`. Whoever breaks the curve can make the verifying shares of any other nodes, or of fewer,
     /// interpolate to the key.
-    #[must_use]
-    pub fn has_certified_quorum(certified: &CertificateCore, members: &[NodeId], proved: &[Self]) -> bool {
+    pub(crate) fn has_uncertified_quorum(certified: &CertificateCore, members: &[NodeId], proved: &[Self]) -> bool {
         Self::quorum(certified, proved).is_some_and(|(first, _)| {
             let is_named = |node| certified.holders.contains(node) && members.contains(node);
             let named = proved.iter().filter(|one| one.agrees_with(first) && is_named(&one.node));
-            named.count() >= certified.threshold.get()
+            named.count() < certified.threshold.get()
         })
     }
 

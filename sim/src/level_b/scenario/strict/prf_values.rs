@@ -5,7 +5,7 @@ use curve25519_dalek::Scalar;
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::evaluate::Request;
 use symbolon_protocol::id::NodeId;
-use symbolon_protocol::internal::envelope::{Proved, Recipient, Reply, forge_reply};
+use symbolon_protocol::internal::envelope::{Proved, Recipient, Reply, Senders, forge_reply};
 use symbolon_protocol::internal::strict::Vouchers;
 use symbolon_protocol::sign::HolderShare;
 use symbolon_protocol::wire::encode;
@@ -44,7 +44,7 @@ pub(super) async fn dictate_a_value(world: &Keyed, attacker: &Attacker) -> Resul
     for replies in [as_holders, alone] {
         let proved = proved_in(&recipient, (signed.digest(), &session), &replies);
         Proved::combine(&key, &signed.digest(), &proved).map_err(|flaw| format!("the forged replies are {flaw:?}"))?;
-        accepted.push(has_trusted_senders(world, &key, &proved, &attacker.back(&encode(&replies)))?);
+        accepted.push(has_trusted_senders(world, &key, &proved, &attacker.back(&encode(&replies))));
     }
     if !cluster.strictness.is_strict() && accepted.contains(&false) {
         return Err("a forgery fails although the cluster is not strict".to_owned());
@@ -52,23 +52,12 @@ pub(super) async fn dictate_a_value(world: &Keyed, attacker: &Attacker) -> Resul
     Ok(Harm::when(accepted.contains(&true)))
 }
 
-/// What the client library requires of the senders of PRF values.
-fn has_trusted_senders(
-    world: &Keyed,
-    key: &CertificateCore,
-    proved: &[Proved],
-    vouchers: &Vouchers,
-) -> Result<bool, String> {
+fn has_trusted_senders(world: &Keyed, key: &CertificateCore, proved: &[Proved], vouchers: &Vouchers) -> bool {
     let cluster = &world.cluster;
-    let is_strict = cluster.strictness.is_strict();
-    for one in proved {
-        let sender = cluster.identity(one.node())?.public();
-        let lacks_voucher = is_strict && !one.is_vouched_by(sender, &key.cluster.into(), vouchers);
-        if lacks_voucher || !one.is_agreed_by(&sender, &key.cluster) {
-            return Ok(false);
-        }
-    }
-    Ok(!is_strict || Proved::has_certified_quorum(key, &cluster.members(), proved))
+    let scope = cluster.strictness.is_strict().then(|| key.cluster.into());
+    let identity_of = |node| cluster.identity(node).ok().map(|identity| identity.public());
+    let senders = Senders { scope: scope.as_ref(), members: &cluster.members(), identity_of: &identity_of };
+    senders.check(key, proved, vouchers).is_ok()
 }
 
 /// The discrete logarithms of the holders' verifying shares.

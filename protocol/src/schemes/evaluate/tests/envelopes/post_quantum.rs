@@ -3,6 +3,7 @@
 use curve25519_dalek_5::Scalar;
 
 use super::*;
+use crate::base::id::NodeId;
 use crate::command::operation::Points;
 use crate::model::deletion::DeletionRules;
 use crate::model::suite::KeySuite;
@@ -177,13 +178,29 @@ fn only_certified_holders_that_are_still_members_make_a_certified_quorum() {
     let core = &one.asked[0].core;
     let proved = one.proved(&[&one.replies[0], &one.replies[2]]);
     let [first, second, third] = [1, 2, 3].map(node);
-    assert!(Proved::has_certified_quorum(core, &[first, third], &proved));
-    assert!(!Proved::has_certified_quorum(core, &[first, second], &proved));
+    assert!(!Proved::has_uncertified_quorum(core, &[first, third], &proved));
+    assert!(Proved::has_uncertified_quorum(core, &[first, second], &proved));
 
     // The shares of a later epoch's holders make up the same public key.
     let earlier = CertificateCore { holders: vec![first, second], ..core.clone() };
     assert!(Proved::combine(&earlier, &one.asked[0].request.digest(), &proved).is_ok());
-    assert!(!Proved::has_certified_quorum(&earlier, &[first, second, third], &proved));
+    assert!(Proved::has_uncertified_quorum(&earlier, &[first, second, third], &proved));
+}
+
+#[test]
+fn each_sender_of_prf_values_is_a_known_node_that_signed_and_in_a_strict_cluster_vouches() {
+    let one = Encryption::new();
+    let core = &one.asked[0].core;
+    let proved = one.proved(&[&one.replies[0], &one.replies[2]]);
+    let check = |scope, identity_of: &dyn Fn(NodeId) -> Option<u16>| {
+        let identity_of = &|node| identity_of(node).map(|number| identity(number).public());
+        Senders { scope, members: &core.holders, identity_of }.check(core, &proved, &Default::default())
+    };
+    let strict = core.cluster.into();
+    assert_eq!(check(None, &|node| Some(node.get())), Ok(()));
+    assert_eq!(check(None, &|_| None), Err(SenderFlaw::Unknown));
+    assert_eq!(check(None, &|_| Some(1)), Err(SenderFlaw::Impostor(node(3))));
+    assert_eq!(check(Some(&strict), &|node| Some(node.get())), Err(SenderFlaw::Impostor(node(1))));
 }
 
 #[test]
@@ -242,6 +259,9 @@ fn a_false_prf_value_is_outvoted_and_never_used() {
     assert_eq!(value(&[lie, second, third]).unwrap(), value(&[first, third]).unwrap());
     assert_eq!(Proved::outvoted(core, &one.proved(&[lie, second, third])), [node(1)]);
     assert_eq!(Proved::outvoted(core, &one.proved(&[first, second, third])), []);
+
+    // A dispute is no fault of the senders: the client must get to ask more holders.
+    assert!(!Proved::has_uncertified_quorum(core, &[], &one.proved(&[lie, second])));
 
     let id = one.cluster.world.genesis.cluster_id();
     let proved = one.proved(&[first]).remove(0);
