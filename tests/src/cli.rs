@@ -208,12 +208,18 @@ impl Cli {
     /// # Panics
     /// When their files cannot be read.
     pub async fn library(&self) -> symbolon_client::Client {
+        symbolon_client::Client::connect(self.library_config()).await.expect("a client")
+    }
+    /// The configuration of [`Cli::library`].
+    ///
+    /// # Panics
+    /// When its files cannot be read.
+    #[must_use]
+    pub fn library_config(&self) -> symbolon_client::Config {
         let config = symbolon_client::Config::load(&self.path("SYMBOLON_GENESIS"), &self.path("SYMBOLON_IDENTITY"));
         let endpoints =
             self.path("SYMBOLON_ENDPOINTS").to_string_lossy().split_terminator(',').map(String::from).collect();
-        let config =
-            symbolon_client::Config { endpoints, deadline: crate::PATIENCE, ..config.expect("a configuration") };
-        symbolon_client::Client::connect(config).await.expect("a client")
+        symbolon_client::Config { endpoints, deadline: crate::PATIENCE, ..config.expect("a configuration") }
     }
     /// The command, not started.
     #[must_use]

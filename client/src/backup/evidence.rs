@@ -46,9 +46,9 @@ impl Evidence {
     /// Checks that a strict cluster may believe the state in a handover, which whoever breaks the curve could forge.
     pub(super) fn check_basis(&self, label: &str, state: &SavedState) -> Result<(), Error> {
         let failed = |why: &str| Error::new(ErrorCode::VerificationFailed, format!("{label}: {why}"));
+        // No error shows the digest: it must be learned from somebody trusted.
         match state.basis.assurance() {
             Assurance::Curve if state.basis.digest.is_some_and(|digest| self.state_digests.contains(&digest)) => Ok(()),
-            // The digest is not shown: it must be learned from somebody trusted, not copied from an error.
             Assurance::Curve if !self.state_digests.is_empty() => Err(failed(
                 "this cluster is strict, and the handover has no vouchers, and another state digest than the one given",
             )

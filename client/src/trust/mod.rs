@@ -447,7 +447,7 @@ impl Trust {
             core.verifying_key().ok_or_else(|| Flaw::false_certificate(&what, "its public key is not valid"))?;
         // A certificate that may be forged must not decide which later ones are false.
         let may_be_forged = basis == Basis::Signatures && self.is_strict();
-        if !may_be_forged && !self.matches_pinned_key(core, &public_key) {
+        if !may_be_forged && !self.record_version(core, &public_key) {
             return Err(Flaw::false_certificate(&what, "another public key was certified for it before"));
         }
         Ok(Certified { core: core.clone(), digest, public_key })
@@ -479,9 +479,10 @@ impl Trust {
         Ok(())
     }
 
-    /// Pins the public key of a verified certificate's version on first sight, and returns whether `public_key` is the
-    /// pinned one. If so, it notes the certificate's epoch.
-    fn matches_pinned_key(&self, core: &CertificateCore, public_key: &VerifyingKey) -> bool {
+    /// Records the public key and the epoch of a verified certificate. If another public key is known for its version,
+    /// it records nothing and returns `false`.
+    #[must_use]
+    fn record_version(&self, core: &CertificateCore, public_key: &VerifyingKey) -> bool {
         let mut public_keys = lock(&self.public_keys);
         if public_keys.len() >= PUBLIC_KEYS && !public_keys.contains_key(&core.key) {
             public_keys.clear();
@@ -506,7 +507,7 @@ impl Trust {
     /// Notes the current version of a key that a majority has shown. That proves its certificate, on any [`Basis`].
     pub(crate) fn note_current(&self, key: &VerifiedKey) {
         if let Some(current) = key.any_current()
-            && self.matches_pinned_key(&current.core, &current.public_key)
+            && self.record_version(&current.core, &current.public_key)
         {
             self.note_served(&key.view.id, current.core.version);
         }

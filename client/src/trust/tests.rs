@@ -90,6 +90,19 @@ fn a_good_certificate_is_believed_and_remembered() {
 }
 
 #[test]
+fn a_strict_client_learns_from_an_unproved_certificate_only_once_a_majority_has_shown_it() {
+    let trust = trust();
+    trust.scope.set(trust.cluster().into()).unwrap();
+    let earlier = core("release", 50);
+    let known = || (trust.knows_later_epoch(&earlier), trust.newest_version(&earlier.key));
+
+    let key = trust.check_key_on(Basis::Signatures, renewed(2), 1, 1).unwrap();
+    assert_eq!(known(), (false, None));
+    trust.note_current(&key);
+    assert_eq!(known(), (true, Some(KeyVersion::FIRST)));
+}
+
+#[test]
 fn the_certificate_of_another_key_is_caught() {
     // The whole view of another key, under the asked name.
     let mut renamed = view(good("other", 51));

@@ -116,8 +116,10 @@ def check_agents(kubernetes, machine, alice):
     sealed = post(agents[0], "transit/encrypt/orders", {"plaintext": "aGk="}, token)["data"]
     assert post(agents[1], "transit/decrypt/orders", sealed, token)["data"]["plaintext"] == "aGk="
     for agent in agents:
-        # A network policy guards the metrics, and in a strict cluster an agent names each listener beyond loopback.
-        assert not re.findall(r"WARN (?!--metrics has no TLS|the cluster is strict, but).*", agent.log())
+        # A network policy guards the metrics. Only in a strict cluster does an agent name its listeners beyond loopback.
+        warnings = re.findall(r"WARN (?!--metrics has no TLS)(.*)", agent.log())
+        assert all(warning.startswith("the cluster is strict, but") for warning in warnings), warnings
+        assert bool(warnings) == STRICT
         assert agent.delete() == 0
 
 

@@ -11,7 +11,6 @@ use symbolon_protocol::audit::question::LogPage;
 use symbolon_protocol::fresh::Report;
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::identity::Identity;
-use symbolon_protocol::internal::config::{Configuration, KeyConfiguration, Piece};
 use symbolon_protocol::readiness::ProblemView;
 use symbolon_protocol::state::view::{KeyView, MembersView, StatusView};
 use symbolon_protocol::wire::{Wire, decode, encode};
@@ -46,8 +45,8 @@ pub type SignLie = Box<dyn Fn(&SignCall, SignReply) -> SignReply + Send>;
 pub type QueryLie = Box<dyn Fn(&[u8]) -> Option<Vec<u8>> + Send>;
 
 /// A lie about every answer to a query that decodes as `T`.
-pub fn about<T: Wire>(lie: impl Fn(T) -> T + Send + 'static) -> QueryLie {
-    Box::new(move |answer| Some(encode(&lie(decode(answer).ok()?))))
+pub fn about<T: Wire>(lie: impl Fn(&mut T) + Send + 'static) -> QueryLie {
+    Box::new(move |answer| falsified(answer, Some(&lie)))
 }
 
 /// What a [`Liar`] changes; without any it passes everything on as it is.
@@ -59,16 +58,12 @@ pub struct Lies {
     pub key: Option<KeyLie>,
     /// In every answer to a request for signatures or contributions.
     pub sign: Option<SignLie>,
-    /// In the answer to any other query.
+    /// Its refusal of every such request.
+    pub sign_refusal: Option<Status>,
+    /// In the answer to a query.
     pub query: Option<QueryLie>,
     /// In its status, and in its list of problems.
     pub status: Option<fn(&mut StatusView, &mut Vec<ProblemView>)>,
-    /// In the cluster's configuration.
-    pub configuration: Option<fn(&mut Configuration)>,
-    /// In each page of the keys' rules.
-    pub key_rules: Option<fn(&mut Vec<KeyConfiguration>)>,
-    /// In the uploaded edits of a proposal.
-    pub pieces: Option<fn(&mut Vec<Piece>)>,
     /// In each page of the history.
     pub history: Option<fn(&mut LogPage)>,
     /// In the list of members.
@@ -92,7 +87,7 @@ struct Telling {
 }
 
 /// The answer with the lie in it, if it is of the kind that the lie is about.
-fn falsified<T: Wire>(answer: &[u8], lie: Option<fn(&mut T)>) -> Option<Vec<u8>> {
+fn falsified<T: Wire>(answer: &[u8], lie: Option<impl Fn(&mut T)>) -> Option<Vec<u8>> {
     let mut value = decode(answer).ok()?;
     lie?(&mut value);
     Some(encode(&value))
@@ -222,6 +217,10 @@ impl Symbolon for Proxy {
     async fn sign(&self, request: Request<SignCall>) -> Answer<SignReply> {
         let call = request.into_inner();
         self.refuse().await?;
+        if let Some(refusal) = &self.telling.lies.lock().expect("a sound lie").sign_refusal {
+            self.telling.told.fetch_add(1, Ordering::SeqCst);
+            return Err(refusal.clone());
+        }
         let reply = self.honest().sign(call.clone()).await?.into_inner();
         Ok(Response::new(Self::sign(self, &call, reply)))
     }
@@ -299,10 +298,8 @@ impl Symbolon for Proxy {
     async fn query(&self, request: Request<QueryCall>) -> Answer<QueryReply> {
         let query = request.into_inner();
         let mut reply = self.conduct(&query.call.clone().unwrap_or_default(), self.honest().query(query)).await?;
-        let Lies { configuration, key_rules, pieces, ref query, .. } = *self.telling.lies.lock().expect("a sound lie");
-        let answer = &reply.answer;
-        let lied = falsified(answer, configuration).or(falsified(answer, key_rules)).or(falsified(answer, pieces));
-        if let Some(answer) = lied.or_else(|| query.as_ref()?(answer)) {
+        let lies = self.telling.lies.lock().expect("a sound lie");
+        if let Some(answer) = lies.query.as_ref().and_then(|lie| lie(&reply.answer)) {
             reply.answer = answer.into();
             self.telling.told.fetch_add(1, Ordering::SeqCst);
         }

@@ -3,7 +3,8 @@
 use std::fs;
 
 use symbolon_protocol::id::Name;
-use symbolon_tests::liar::{Liar, Lies};
+use symbolon_protocol::internal::config::{Configuration, KeyConfiguration, Piece};
+use symbolon_tests::liar::{Liar, Lies, about};
 use symbolon_tests::{Cluster, PATIENCE, Shell, wait_until, workspace};
 
 const APPLY: &str = "symbolon config apply cluster.toml";
@@ -191,7 +192,7 @@ fn a_lying_node_is_outvoted(cluster: &mut Cluster, sh: &Shell) {
     cluster.stop(3);
     let liar = Liar::start(cluster.genesis(), &cluster.identity(3), &cluster.endpoint(1));
     liar.tell(Lies {
-        configuration: Some(|shown| _ = shown.access.clients.remove(&Name::new("extra").unwrap())),
+        query: Some(about(|shown: &mut Configuration| _ = shown.access.clients.remove(&Name::new("extra").unwrap()))),
         ..Lies::default()
     });
     let endpoints = [3, 1, 2].map(|node| cluster.endpoint(node)).join(",");
@@ -202,8 +203,9 @@ fn a_lying_node_is_outvoted(cluster: &mut Cluster, sh: &Shell) {
     });
 
     sh.ok("symbolon client remove extra; symbolon key policy release --deletion-lock on");
+    let unlock = |key: &mut KeyConfiguration| key.deletion = key.deletion.with_lock(false);
     liar.tell(Lies {
-        key_rules: Some(|keys| keys.iter_mut().for_each(|key| key.deletion = key.deletion.with_lock(false))),
+        query: Some(about(move |keys: &mut Vec<_>| keys.iter_mut().for_each(unlock))),
         ..Lies::default()
     });
     let told = liar.told();
@@ -316,7 +318,7 @@ fn the_example_for_several_teams_waits_for_its_service_and_then_for_approvers() 
     let address = cluster.free_address();
     let liar = Liar::start_at(&address, cluster.genesis(), &cluster.identity(1), &cluster.endpoint(1));
     liar.tell(Lies {
-        pieces: Some(|pieces| pieces.iter_mut().for_each(|one| one.edits.truncate(1))),
+        query: Some(about(|pieces: &mut Vec<Piece>| pieces.iter_mut().for_each(|one| one.edits.truncate(1)))),
         ..Lies::default()
     });
     let through_liar = format!("symbolon --identity olga --endpoints {address} approval show {proposal}");

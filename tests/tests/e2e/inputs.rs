@@ -67,7 +67,9 @@ fn the_client_reads_every_file_as_editors_save_it() {
     sh.fails(2, "line 1 is not UTF-8", r"printf '// caf\xe9' | symbolon policy put p -");
 
     sh.ok(r#"field() { grep -o "\"$1\":\"[^\"]*" | cut -d'"' -f4; }
-        symbolon identity new --file second >&2; symbolon client add second --public-key second.pub --role auditor --key '*'
+        # An OpenSSH identity has no ML-DSA key.
+        if [ "$STRICT" ]; then symbolon identity new --file second >&2; else cp openssh second; cp openssh.pub second.pub; fi
+        symbolon client add second --public-key second.pub --role auditor --key '*'
         plan=$(symbolon ceremony plan c --participant admin=node1,node2,node3 --participant second -o json | field digest)
         symbolon --identity second ceremony confirm $plan; check=$(symbolon ceremony run $plan -o json | field check_value)
         for k in 1 2 3; do symbolon ceremony attest c --node node$k --check "$check"; done

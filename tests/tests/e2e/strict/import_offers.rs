@@ -51,14 +51,15 @@ impl Scene<'_> {
     fn import(&self, identity: &Identity, key: &str, options: &str) -> Output {
         let Self { cluster, sh, hidden } = self;
         let forger = forging_identity(&cluster.identity(1));
-        let swap = move |Offer { ceremony, record, .. }| {
-            Offer::new(ceremony, record, OpeningKey::from_seed(&[66; 32]).public(), &forger)
+        let swap = move |offer: &mut Offer| {
+            let key = OpeningKey::from_seed(&[66; 32]).public();
+            *offer = Offer::new(offer.ceremony.clone(), offer.record.clone(), key, &forger);
         };
         let liar = Liar::start_at(&cluster.endpoint(1), cluster.genesis(), identity, hidden);
         liar.tell(Lies { query: Some(about(swap)), ..Lies::default() });
         let import = sh.run(&format!(
             "openssl genpkey -algorithm ed25519 -out {key}.pem
-             symbolon key import {key} {key}.pem --roster node1,node2,node3 --threshold 2 {options}"
+             symbolon key import {key} {key}.pem --roster node1,node2 --threshold 2 {options}"
         ));
         assert_ne!(import.code, 0, "{import}");
         import

@@ -3,16 +3,18 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
+use std::time::Duration;
 
 use curve25519_dalek::Scalar;
 use rand_core::OsRng;
-use symbolon_client::{Name, VerifiedKey};
+use symbolon_client::encryption::EncryptOptions;
+use symbolon_client::{Client, Name, VerifiedKey};
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::evaluate::{Item, Operation, Request, Session};
-use symbolon_protocol::id::{Epoch, NodeId};
+use symbolon_protocol::id::{Epoch, KeyVersion, NodeId};
 use symbolon_protocol::identity::Identity;
 use symbolon_protocol::internal::envelope::{
-    Enclosed, Envelope, EnvelopeAnswer, Opened, Outcome, Recipient, forge_reply,
+    Enclosed, Envelope, EnvelopeAnswer, Opened, Outcome, Recipient, check_single, forge_reply,
 };
 use symbolon_protocol::internal::strict::{
     CommittingKey, Strictness, Voucher, Vouchers, forging_identity, is_unvouched,
@@ -21,12 +23,15 @@ use symbolon_protocol::request::{Action, Command, MessageDigest, RequestBody, Si
 use symbolon_protocol::sign::HolderShare;
 use symbolon_protocol::state::secrets::view::NextSecret;
 use symbolon_protocol::wire::{decode, encode};
+use symbolon_rpc::convert::to_status;
 use symbolon_rpc::v1::{SignCall, SignReply};
 use symbolon_tests::liar::{Liar, Lies, about};
 use symbolon_tests::{Cluster, Output, PATIENCE, Raw, body, stopped, wait_until};
 use tokio::runtime::Runtime;
 
 use super::strict_cluster;
+
+const EARLIER_EPOCH: &str = "the certificate of an earlier epoch";
 
 #[test]
 fn only_a_strict_cluster_withstands_swapped_offers_and_forged_agreements() {
@@ -40,7 +45,10 @@ fn only_a_strict_cluster_withstands_swapped_offers_and_forged_agreements() {
             assert_eq!(dictates_a_prf_value(&cluster, holders, disguise.refusal()), is_exposed, "{disguise:?}");
         }
         assert_eq!(replays_a_certificate(&cluster), is_exposed);
+        assert_eq!(relies_on_a_cached_certificate(&cluster), is_exposed);
         assert_eq!(chooses_the_key_of_a_secret(&cluster), is_exposed);
+        assert_eq!(hides_a_rotation(&mut cluster), is_exposed);
+        check_agreement_despite_a_demand_for_envelopes(&cluster, &key);
     }
 }
 
@@ -249,6 +257,48 @@ impl<'a> Coordinator<'a> {
     }
 }
 
+/// A library client that uses the key `encrypt` through a [`Coordinator`].
+struct Application<'a> {
+    coordinator: &'a Coordinator<'a>,
+    client: Client,
+    reported: mpsc::Receiver<String>,
+    runtime: Runtime,
+}
+
+impl<'a> Application<'a> {
+    fn connect(coordinator: &'a Coordinator<'a>) -> Self {
+        let (report, reported) = mpsc::channel();
+        let mut config =
+            coordinator.cluster.cli().endpoints(std::slice::from_ref(&coordinator.address)).library_config();
+        config.report = Some(Arc::new(move |refusal| _ = report.send(refusal.message.clone())));
+        let runtime = Runtime::new().unwrap();
+        Self { coordinator, client: runtime.block_on(Client::connect(config)).unwrap(), reported, runtime }
+    }
+
+    fn epoch(&self) -> Epoch {
+        let key = self.runtime.block_on(self.client.show_key(&Name::new("encrypt").unwrap())).unwrap();
+        key.any_current().unwrap().core.epoch
+    }
+
+    fn encrypt(&self, deadline: Duration) -> Result<(), String> {
+        let client = self.client.with_deadline(deadline);
+        let key = Name::new("encrypt").unwrap();
+        let sealed = self.runtime.block_on(client.encrypt(&key, b"text", &EncryptOptions::default()));
+        sealed.map(drop).map_err(|error| error.to_string())
+    }
+
+    /// Whether it encrypts without refusing any reply with this cause.
+    fn is_deceived(&self, cause: &str, lies: Lies) -> bool {
+        let Coordinator { cluster, liar, .. } = self.coordinator;
+        liar.tell(lies);
+        let is_strict = Strictness::of(cluster.genesis()).is_strict();
+        let error = self.encrypt(if is_strict { Duration::from_secs(3) } else { PATIENCE }).err();
+        let is_refused = self.reported.try_iter().chain(error.clone()).any(|message| message.contains(cause));
+        assert!(liar.told() > 0 && (is_refused || error.is_none()), "{error:?}");
+        !is_refused
+    }
+}
+
 fn dictates_a_prf_value(cluster: &Cluster, holders: Vec<Holder>, cause: &str) -> bool {
     let lie = move |call: &SignCall, reply| replace_replies(&holders, call, reply);
     let Some(sealed) = Coordinator::start(cluster).deceive("encrypt", cause, replying(lie)) else { return false };
@@ -265,7 +315,28 @@ fn replays_a_certificate(cluster: &Cluster) -> bool {
     cluster.cli().ok(&["key", "refresh", "encrypt"]);
     wait_until("the new certificate", PATIENCE, || current_core(cluster, "encrypt").epoch > Epoch::FIRST);
     let lies = Lies { key: Some(Box::new(move |_| earlier.clone())), ..replying(move |_, reply| replay(reply)) };
-    coordinator.deceive("encrypt", "the certificate of an earlier epoch", lies).is_some()
+    coordinator.deceive("encrypt", EARLIER_EPOCH, lies).is_some()
+}
+
+/// Shows no certificate after a refresh, so that a client that keeps running judges the reply by its cached one.
+fn relies_on_a_cached_certificate(cluster: &Cluster) -> bool {
+    let coordinator = Coordinator::start(cluster);
+    let application = Application::connect(&coordinator);
+    application.encrypt(PATIENCE).unwrap();
+    let cached = application.epoch();
+    cluster.cli().ok(&["key", "refresh", "encrypt"]);
+    wait_until("the new certificate", PATIENCE, || application.epoch() > cached);
+    application.is_deceived(EARLIER_EPOCH, replying(|_, reply| without_certificate(reply)))
+}
+
+fn without_certificate(reply: SignReply) -> SignReply {
+    let Ok(mut answer) = decode::<EnvelopeAnswer>(&reply.envelope) else { return reply };
+    for outcome in &mut answer.outcomes {
+        if let Outcome::Served { certificate, .. } = outcome {
+            certificate.0.clear();
+        }
+    }
+    SignReply { envelope: encode(&answer).into(), ..reply }
 }
 
 /// Tells the writer of a secret that the default key is the key `encrypt`, and is asked to seal with that.
@@ -279,14 +350,40 @@ fn chooses_the_key_of_a_secret(cluster: &Cluster) -> bool {
         requests.iter().for_each(|one| report.send(one.request.unverified_body().unwrap().key).unwrap());
         reply
     };
-    let choose = move |mut next: NextSecret| {
-        next.key = chosen.clone();
-        next
-    };
+    let choose = move |next: &mut NextSecret| next.key = chosen.clone();
     let coordinator = Coordinator::start(cluster);
     coordinator.run(&["secret", "put", "db"], Lies { query: Some(about(choose)), ..replying(listen) }).exits(0);
     assert!(coordinator.liar.told() > 0);
     sealed_with.try_iter().any(|key| key == Some(id))
+}
+
+/// Shows a key, and replies, as before its rotation. The attacker has all secrets of the replaced version's holders.
+fn hides_a_rotation(cluster: &mut Cluster) -> bool {
+    let key = current_core(cluster, "encrypt");
+    let shares = steal_shares(cluster, &key);
+    let mut holders = Disguise::BothHolders.holders(cluster, &key, shares);
+    holders.iter_mut().for_each(|holder| holder.identity = cluster.identity(holder.node.get().into()));
+    let coordinator = Coordinator::start(cluster);
+    let replay = coordinator.record("encrypt");
+    let earlier = current_key(cluster, "encrypt").view;
+    cluster.cli().ok(&["key", "rotate", "encrypt"]);
+    let forge = replying(move |call, reply| replace_replies(&holders, call, replay(reply)));
+    let lies = Lies { key: Some(Box::new(move |_| earlier.clone())), ..forge };
+    // The command line asks a majority in any cluster.
+    Application::connect(&coordinator).is_deceived("version 2 has taken its place", lies)
+}
+
+/// Holders refuse key agreement in an envelope, so a client that obeyed this node would fail at all others.
+fn check_agreement_despite_a_demand_for_envelopes(cluster: &Cluster, post_quantum: &CertificateCore) {
+    cluster.cli().ok(&["key", "create", "inbox", "--purpose", "agree"]);
+    let sender = current_key(cluster, "inbox").x25519_public_key(KeyVersion::FIRST).unwrap();
+    let Coordinator { address, liar, .. } = Coordinator::start(cluster);
+    liar.tell(Lies { sign_refusal: Some(to_status(&check_single(post_quantum).unwrap_err())), ..Lies::default() });
+    Runtime::new().unwrap().block_on(async {
+        let client = cluster.cli().endpoints(&[address]).library().await;
+        client.agree(&Name::new("inbox").unwrap(), KeyVersion::FIRST, &[sender]).await.unwrap();
+    });
+    assert!(liar.told() > 0);
 }
 
 /// Replies for a classical key of a cluster that has switched, with its holders' shares. If the client believed that, it

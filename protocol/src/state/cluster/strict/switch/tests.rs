@@ -2,10 +2,11 @@ use super::*;
 use crate::base::id::{KeyId, KeyVersion, RequestId};
 use crate::base::identity::voucher::is_unvouched;
 use crate::base::wire::encode;
-use crate::command::request::{Action, Grant, RequestBody, Role, SignedRequest};
+use crate::command::request::{Action, ClientCommand, Grant, RequestBody, Role, SignedRequest};
 use crate::format::v1::outcome::Outcome;
 use crate::format::v5::switch::NodeKey;
 use crate::state::cluster::members::tests::{World, appoint, remove};
+use crate::state::handler::Query;
 use crate::testing::{identity, name, node};
 
 const ROOT: u16 = 100;
@@ -34,7 +35,10 @@ fn submit(world: &mut World, switch: Switch) -> Result<Outcome, Refusal> {
 }
 
 fn submit_as(client: u16, world: &mut World, switch: Switch) -> Result<Outcome, Refusal> {
-    let command = Command::from(StrictCommand::Switch(switch));
+    send(client, world, StrictCommand::Switch(switch).into())
+}
+
+fn send(client: u16, world: &mut World, command: Command) -> Result<Outcome, Refusal> {
     let mut body = RequestBody::for_test(world.genesis.cluster_id(), identity(client).public(), 1_000, command);
     body.request_id = RequestId::from_bytes([200 + u8::try_from(world.index).unwrap(); 16]);
     world.submit(SignedRequest::sign_command(&body, &identity(client)))
@@ -108,4 +112,24 @@ fn an_operator_cannot_make_a_cluster_strict() {
     let refusal = submit_as(102, &mut world, request.clone()).unwrap_err();
     assert!(refusal.message.contains("only an administrator"), "{refusal}");
     submit(&mut world, request).unwrap();
+}
+
+#[test]
+fn an_overlap_stops_blocking_by_the_clock_of_the_node_although_the_cluster_is_idle() {
+    let mut world = ready();
+    let grant = Grant { role: Role::Signer, keys: "*".to_owned() };
+    world.ask(Action::AddClient { name: name("app"), key: identity(102).public(), grant });
+    let renewal = ClientCommand::SetIdentity { name: name("app"), key: identity(103).public(), overlap_ms: 5_000 };
+    send(ROOT, &mut world, renewal.into()).unwrap();
+    declare(&mut world, 103);
+
+    let client = records::client_of(&world.tables, &identity(ROOT).public()).unwrap().unwrap();
+    let body = RequestBody::for_test(world.genesis.cluster_id(), client.key, 1_000, Command::from(StrictCommand::Show));
+    let blockers_at = |now_ms| {
+        let answer = Query { client: &client, body: &body, now_ms }.answer(&world.tables).unwrap().unwrap();
+        decode::<Readiness>(&answer).unwrap().blockers
+    };
+    let end_ms = records::cluster(&world.tables).unwrap().time_ms + 5_000;
+    assert_eq!(blockers_at(end_ms - 1), [Blocker::Overlap(name("app"))]);
+    assert_eq!(blockers_at(end_ms), []);
 }
