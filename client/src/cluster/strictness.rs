@@ -38,6 +38,16 @@ impl Client {
     /// Makes the cluster strict, and follows the link that says so.
     #[doc(hidden)]
     pub async fn switch_to_strict(&self, switch: Switch) -> Result<(), Error> {
+        let was_strict = self.trust().strictness().is_strict();
+        let switched = self.for_switch().order_switch(switch).await;
+        // A switch that was followed meanwhile may be somebody else's.
+        if switched.is_err() && !was_strict {
+            self.warn_of_pin();
+        }
+        switched
+    }
+
+    async fn order_switch(&self, switch: Switch) -> Result<(), Error> {
         let change = self.change_membership(StrictCommand::Switch(switch)).await?;
         self.ticket(change.version).await.map(drop)
     }

@@ -62,6 +62,13 @@ enum Generations {
     Outlasted,
 }
 
+/// Who has ordered a switch to strictness that a handle finds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Switcher {
+    Unknown,
+    ThisHandle,
+}
+
 /// Who answers the lists that change often.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Lists {
@@ -182,6 +189,7 @@ pub struct Client {
     lists: Lists,
     waits: Waits,
     generations: Generations,
+    pub(super) switcher: Switcher,
 }
 
 impl fmt::Debug for Client {
@@ -229,6 +237,7 @@ impl Client {
             lists: Lists::OneNode,
             waits: Waits::Silent,
             generations: Generations::Counted,
+            switcher: Switcher::Unknown,
         };
         client.update_links();
         Ok(client)
@@ -346,6 +355,11 @@ impl Client {
 
     pub(crate) fn outlasts_generations(&self) -> bool {
         self.generations == Generations::Outlasted
+    }
+
+    /// A handle on the same connections that orders the switch to strictness, and so does not warn of its pin.
+    pub(crate) fn for_switch(&self) -> Self {
+        Self { switcher: Switcher::ThisHandle, ..self.twin() }
     }
 
     /// Awaits a call that needs a majority of the voters.
@@ -467,6 +481,7 @@ impl Client {
             lists: self.lists,
             waits: self.waits,
             generations: self.generations,
+            switcher: self.switcher,
         }
     }
 }

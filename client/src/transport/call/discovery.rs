@@ -15,7 +15,7 @@ use symbolon_protocol::state::view::{DepartedView, MembersView};
 use symbolon_rpc::v1;
 
 use crate::base::error::{Error, UNPINNED};
-use crate::transport::client::Client;
+use crate::transport::client::{Client, Switcher};
 use crate::transport::link::Link;
 use crate::transport::link::rpc::ListMembers;
 use crate::trust::{read, read_vouchers};
@@ -43,14 +43,20 @@ impl Client {
             return taken;
         }
         self.update_links();
-        if !was_strict && let Some(pin) = trust.followed().pin() {
-            let message = format!(
-                "the cluster has switched to strictness, and shows the pin {pin}: if that is the one that `cluster strict \
-                 switch` prints, set SYMBOLON_STRICT_PIN"
-            );
-            self.report(&Refusal::new(ErrorCode::NotFresh, message).with(UNPINNED, Detail::Text(pin.to_string())));
+        if !was_strict && self.switcher == Switcher::Unknown {
+            self.warn_of_pin();
         }
         taken
+    }
+
+    /// Reports the pin of a switch that this client has followed without being given one.
+    pub(crate) fn warn_of_pin(&self) {
+        let Some(pin) = self.trust().followed().pin() else { return };
+        let message = format!(
+            "the cluster has switched to strictness, and shows the pin {pin}: if that is the one that `cluster strict \
+             switch` prints, set SYMBOLON_STRICT_PIN"
+        );
+        self.report(&Refusal::new(ErrorCode::NotFresh, message).with(UNPINNED, Detail::Text(pin.to_string())));
     }
 
     /// Fetches and follows all membership changes that one node knows. Returns how many were new.

@@ -95,6 +95,7 @@ fn a_node_that_was_down_follows_and_newcomers_need_the_pin() {
     cluster.stop(3);
     let waiting = sh.run("symbolon cluster strict switch keys --wait 1s").says("not yet applied on node3");
     assert_ne!(waiting.code, 0);
+    assert!(!waiting.stderr.contains("shows the pin"), "{}", waiting.stderr);
     sh.ok("symbolon key suspend release; symbolon key resume release");
     cluster.start_node(3);
     sh.ok("symbolon cluster strict switch keys");
