@@ -114,7 +114,7 @@ impl Error {
             (_, Some(hint)) => hint,
             (Some(Certainty::Committed), None) => COMMITTED_HINT,
             _ if self.needs_upgrade() => UPGRADE_HINT,
-            _ if self.refusal.details.contains_key(NEEDS_SETTING) => SETTING_HINT,
+            _ if self.needs_setting() => SETTING_HINT,
             _ if self.refusal.details.contains_key(UNCONFIRMED) => TOO_FEW_HINT,
             _ => self.code().row().hint,
         }
@@ -122,6 +122,11 @@ impl Error {
     /// Whether a later state version would not refuse this. Nodes up to release 0.4.0 say so only in the message.
     fn needs_upgrade(&self) -> bool {
         RequiredVersion::of(&self.refusal).is_some() || self.message().contains("`symbolon cluster upgrade")
+    }
+    /// Whether a setting would lift this refusal. That of an import says so only in the message, since its details are
+    /// part of released histories.
+    fn needs_setting(&self) -> bool {
+        self.refusal.details.contains_key(NEEDS_SETTING) || self.message().contains("--enable key-import`")
     }
     /// Whether a client is refused because it is suspended.
     fn is_about_suspended_client(&self) -> bool {

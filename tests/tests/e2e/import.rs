@@ -146,7 +146,8 @@ fn a_secp256k1_key_signs_with_ecdsa_or_bip340() {
 fn a_wrong_weak_or_unsupported_key_is_refused_by_name_and_creates_nothing() {
     let cluster = Cluster::start(3);
     let sh = Shell::new(cluster.cli());
-    sh.fails(3, "--enable key-import", "openssl genpkey -algorithm ed25519 | symbolon key import new -");
+    let import = sh.run("openssl genpkey -algorithm ed25519 | symbolon key import new -");
+    import.exits(3).says("--enable key-import").says("only an administrator changes settings");
     sh.fails(
         3,
         "--enable key-import",

@@ -31,6 +31,11 @@ fn a_strict_cluster_serves_keys_secrets_and_audits_across_a_restart() {
            printf %s 'correct horse' | symbolon secret put shop/password
            symbolon key rotate data; symbolon key refresh release");
     sh.ok("symbolon key create hybrid --suite ed25519-mldsa65");
+    for new in ["identity new --file", "custodian new"] {
+        let name = &new[..1];
+        sh.ok(&format!("symbolon {new} {name}1")).says("strict clusters accept it too");
+        sh.ok(&format!("unset SYMBOLON_GENESIS; symbolon {new} {name}2")).says("not for strict clusters");
+    }
     let report = sh.ok("symbolon report algorithms -o json").json();
     let harms = &report["broken_curve"]["keys"];
     assert_eq!(harms[0]["keys"].as_array().unwrap().iter().filter(|key| *key == "release").count(), 1, "{report}");

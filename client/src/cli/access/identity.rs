@@ -9,6 +9,7 @@ use symbolon_protocol::internal::strict::Strictness;
 use super::json;
 use crate::cli::common::context::Context;
 use crate::cli::common::out::Done;
+use crate::cli::common::post_quantum::note_key_kind;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -64,8 +65,9 @@ pub(crate) fn run(context: &Context, command: Command) -> Done {
         let document = json::Identity { file: file.display().to_string(), public_key };
         return context.out.json(&document);
     }
-    if new.is_some() {
+    if let Some(strictness) = new {
         context.out.note(&format!("created {} and {}", file.display(), keyfile::public_path(&file).display()));
+        note_key_kind(context, strictness);
     }
     context.out.line(&public_key)
 }

@@ -12,7 +12,7 @@ use symbolon_protocol::backup::custodian::Custodian;
 use symbolon_protocol::backup::file::File as _;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::identity::Identity;
-use symbolon_protocol::internal::strict::{CommittingKey, Opening, Vouched, committing_identity};
+use symbolon_protocol::internal::strict::{CommittingKey, Opening, Strictness, Vouched, committing_identity};
 
 use super::archive::{custodian_key, load};
 use super::json;
@@ -20,6 +20,7 @@ use crate::cli::access::approvers;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::out::{Done, fail, usage};
 use crate::cli::common::parse;
+use crate::cli::common::post_quantum::note_key_kind;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -126,7 +127,8 @@ fn new(context: &Context, New { name, key, existing, strict, out }: New) -> Done
         return usage("the private key and the public file need a file each", "choose two paths with --key and --out");
     }
     let key = if existing { custodian_key(&key_path)? } else { Identity::generate(&mut OsRng) };
-    let key = if strict || context.strictness().is_strict() { committing_identity(key.expose_seed()) } else { key };
+    let strictness = if strict { Strictness::Strict } else { context.strictness() };
+    let key = if strictness.is_strict() { committing_identity(key.expose_seed()) } else { key };
     let file = PublicFile {
         value: Custodian::new(name, &key),
         proof: CommittingKey::of(&key).map(|key| key.opening().clone()),
@@ -143,6 +145,7 @@ fn new(context: &Context, New { name, key, existing, strict, out }: New) -> Done
     context
         .out
         .note(&format!("keep {private} offline; give {public} to an administrator, and compare its fingerprint"));
+    note_key_kind(context, strictness);
     show(context, &file.value)
 }
 

@@ -159,6 +159,14 @@ pub(crate) const fn broken_curve_summary(strictness: Strictness) -> &'static str
     }
 }
 
+/// Says which clusters accept a new identity or custodian, which may have been chosen by the configured cluster.
+pub(crate) fn note_key_kind(context: &Context, strictness: Strictness) {
+    context.out.note(match strictness {
+        Strictness::Off => "the new key is not for strict clusters, which need --strict",
+        Strictness::Strict => "the new key includes an ML-DSA key, so strict clusters accept it too",
+    });
+}
+
 /// For a new key that is not on a curve, and so may be thought to outlast it.
 pub(crate) fn note_broken_curve(context: &Context, client: &Client, suite: KeySuite, is_post_quantum: bool) {
     let outlasts_curve =

@@ -52,7 +52,10 @@ impl Harm {
 
     const fn next_step(self) -> Option<&'static str> {
         match self {
-            Self::ComputesKey => Some("replace those that the plan of `symbolon report algorithms` has a step for"),
+            Self::ComputesKey => Some(
+                "run `symbolon key rotate KEY --post-quantum` for `encrypt` and `derive` keys and delete their earlier versions \
+                 once the data has moved; run `symbolon key migrate` for signing keys",
+            ),
             Self::ControlsKey => Some("run `symbolon cluster strict status`, and take its steps"),
             Self::UsesLostSeats => Some("run `symbolon key rotate --all --exposed`, and revoke the earlier versions"),
             Self::NeedsOneHolder => {

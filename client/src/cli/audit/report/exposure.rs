@@ -79,7 +79,7 @@ const STRICT_INFRASTRUCTURE: [(&str, Algorithm); 8] = [
     ("Partial results of `agree` keys", classical("HPKE-X25519", "pke", "Curve25519", Exposure::Retroactive)),
     ("The contents of encrypted files, under a key of the cluster", resistant("ChaCha20-Poly1305", "ae", 1)),
     ("TLS with nodes", resistant("X25519MLKEM768", "kem", 3)),
-    ("Partial results of post-quantum versions, on their way to a client", resistant("X-Wing", "kem", 3)),
+    ("Partial results of `encrypt` and `derive` keys", resistant("X-Wing", "kem", 3)),
     ("Shares in backups", resistant("X-Wing", "kem", 3)),
     ("Shares at rest", resistant("AES-256-GCM", "ae", 5)),
 ];
