@@ -26,7 +26,7 @@ use symbolon_protocol::wire::{decode, encode};
 use symbolon_rpc::convert::to_status;
 use symbolon_rpc::v1::{SignCall, SignReply};
 use symbolon_tests::liar::{Liar, Lies, about};
-use symbolon_tests::{Cluster, Output, PATIENCE, Raw, body, stopped, wait_until};
+use symbolon_tests::{Cli, Cluster, Output, PATIENCE, Raw, body, eventually, stopped, wait_until};
 use tokio::runtime::Runtime;
 
 use super::strict_cluster;
@@ -226,15 +226,26 @@ impl<'a> Coordinator<'a> {
 
     fn run(&self, command: &[&str], lies: Lies) -> Output {
         self.liar.tell(lies);
-        self.cluster.cli().endpoints(std::slice::from_ref(&self.address)).feed(b"text", command)
+        self.cli().feed(b"text", command)
+    }
+
+    fn cli(&self) -> Cli {
+        self.cluster.cli().endpoints(std::slice::from_ref(&self.address))
+    }
+
+    /// A client that refuses the replies goes on asking until its time is up, so its attempts are short.
+    fn deadline(&self) -> Duration {
+        if Strictness::of(self.cluster.genesis()).is_strict() { Duration::from_secs(3) } else { PATIENCE }
     }
 
     /// The ciphertext, unless the client refuses a reply with this cause. It may then succeed at another node.
     fn deceive(&self, key: &str, cause: &str, lies: Lies) -> Option<Vec<u8>> {
-        // A client that refuses the replies goes on asking until its time is up.
-        let is_strict = self.cluster.cli().json(&["status"])["strict"] == true;
-        let sealed = self.run(&["encrypt", key, "-", "--timeout", if is_strict { "3" } else { "60" }], lies);
-        (!sealed.stderr.contains(cause)).then(|| sealed.exits(0).stdout)
+        self.liar.tell(lies);
+        let timeout = self.deadline().as_secs().to_string();
+        eventually("a ciphertext or the refusal", PATIENCE, || {
+            let sealed = self.cli().feed(b"text", &["encrypt", key, "-", "--timeout", &timeout]);
+            if sealed.stderr.contains(cause) { Some(None) } else { (sealed.code == 0).then_some(Some(sealed.stdout)) }
+        })
     }
 
     /// Serves an encryption honestly, and returns a lie that puts its version and certificate into a later reply.
@@ -268,8 +279,7 @@ struct Application<'a> {
 impl<'a> Application<'a> {
     fn connect(coordinator: &'a Coordinator<'a>) -> Self {
         let (report, reported) = mpsc::channel();
-        let mut config =
-            coordinator.cluster.cli().endpoints(std::slice::from_ref(&coordinator.address)).library_config();
+        let mut config = coordinator.cli().library_config();
         config.report = Some(Arc::new(move |refusal| _ = report.send(refusal.message.clone())));
         let runtime = Runtime::new().unwrap();
         Self { coordinator, client: runtime.block_on(Client::connect(config)).unwrap(), reported, runtime }
@@ -280,22 +290,26 @@ impl<'a> Application<'a> {
         key.any_current().unwrap().core.epoch
     }
 
-    fn encrypt(&self, deadline: Duration) -> Result<(), String> {
+    /// The version under which it has encrypted.
+    fn encrypt(&self, deadline: Duration) -> Result<KeyVersion, String> {
         let client = self.client.with_deadline(deadline);
         let key = Name::new("encrypt").unwrap();
         let sealed = self.runtime.block_on(client.encrypt(&key, b"text", &EncryptOptions::default()));
-        sealed.map(drop).map_err(|error| error.to_string())
+        sealed.map(|sealed| sealed.header.version).map_err(|error| error.to_string())
     }
 
-    /// Whether it encrypts without refusing any reply with this cause.
+    /// Whether it encrypts under the first version, and does not refuse a reply with this cause.
     fn is_deceived(&self, cause: &str, lies: Lies) -> bool {
-        let Coordinator { cluster, liar, .. } = self.coordinator;
+        let liar = &self.coordinator.liar;
         liar.tell(lies);
-        let is_strict = Strictness::of(cluster.genesis()).is_strict();
-        let error = self.encrypt(if is_strict { Duration::from_secs(3) } else { PATIENCE }).err();
-        let is_refused = self.reported.try_iter().chain(error.clone()).any(|message| message.contains(cause));
-        assert!(liar.told() > 0 && (is_refused || error.is_none()), "{error:?}");
-        !is_refused
+        let told = liar.told();
+        let version = eventually("a ciphertext or the refusal", PATIENCE, || {
+            let sealed = self.encrypt(self.coordinator.deadline());
+            let is_refused = self.reported.try_iter().chain(sealed.clone().err()).any(|one| one.contains(cause));
+            if is_refused { Some(None) } else { sealed.ok().map(Some) }
+        });
+        assert!(liar.told() > told);
+        version.inspect(|version| assert_eq!(*version, KeyVersion::FIRST)).is_some()
     }
 }
 

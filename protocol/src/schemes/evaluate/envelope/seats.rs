@@ -130,7 +130,7 @@ impl Proved {
     }
 
     /// Whether the certificate gives a seat to each of these holders, and each is among the `members`.
-    pub(crate) fn are_seated(certified: &CertificateCore, members: &[NodeId], proved: &[Self]) -> bool {
+    pub(super) fn are_seated(certified: &CertificateCore, members: &[NodeId], proved: &[Self]) -> bool {
         proved.iter().all(|one| certified.roster.contains(&one.node) && members.contains(&one.node))
     }
 }

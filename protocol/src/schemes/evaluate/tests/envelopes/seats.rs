@@ -246,11 +246,14 @@ fn a_holder_counts_once_and_only_for_its_certified_seat() {
     assert_eq!(Proved::outvoted(&version.core, &[lie.clone(), lie, second.clone()]), []);
 
     let proved = [first, second, third];
-    let are_seated = |core, members: [u16; 3]| Proved::are_seated(core, &members.map(node), &proved);
+    let identity_of = &|holder: NodeId| Some(identity(holder.get()).public());
+    let check = |core, members: [u16; 3]| {
+        Senders { scope: None, members: &members.map(node), identity_of }.check(core, &proved, &Default::default())
+    };
     let earlier = CertificateCore { roster: [1, 2, 5, 4].map(node).into(), ..version.core.clone() };
     assert_eq!(
-        [are_seated(&version.core, [1, 2, 3]), are_seated(&version.core, [1, 2, 4]), are_seated(&earlier, [1, 2, 3])],
-        [true, false, false]
+        [check(&version.core, [1, 2, 3]), check(&version.core, [1, 2, 4]), check(&earlier, [1, 2, 3])],
+        [Ok(()), Err(SenderFlaw::Uncertified), Err(SenderFlaw::Uncertified)]
     );
 
     // A holder that claims all keys, one, or none.
