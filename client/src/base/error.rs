@@ -22,6 +22,8 @@ pub const WAITING: &str = "waiting";
 /// The detail that marks a report about a switch to strictness which the client has followed without a pin: that pin.
 #[doc(hidden)]
 pub const UNPINNED: &str = "unpinned";
+/// The detail that marks an error about a pin which no node's chain has.
+pub(crate) const WRONG_PIN: &str = "wrong_pin";
 /// The detail that marks a report about a proposal which has not taken this client's justification: its digest.
 #[doc(hidden)]
 pub const UNJUSTIFIED: &str = "unjustified";
@@ -30,6 +32,7 @@ const UNKNOWN_HINT: &str =
     "the request may still take effect: check before you repeat it (`symbolon key show`, `client list`, `member list`)";
 const UPGRADE_HINT: &str = "install this release on every node, raise the state version, and repeat the command";
 const SETTING_HINT: &str = "only an administrator changes settings; `symbolon cluster settings` shows them";
+const PIN_HINT: &str = "the pin comes from --strict-pin, SYMBOLON_STRICT_PIN or the profile";
 const TOO_FEW_HINT: &str =
     "let this machine reach the other voters, at their own addresses or with --endpoints; see --require-majority";
 const SUSPENDED_HINT: &str = "no role helps a suspended client: an administrator ends the suspension with `symbolon client resume NAME`, \
@@ -115,6 +118,7 @@ impl Error {
             (Some(Certainty::Committed), None) => COMMITTED_HINT,
             _ if self.needs_upgrade() => UPGRADE_HINT,
             _ if self.needs_setting() => SETTING_HINT,
+            _ if self.refusal.details.contains_key(WRONG_PIN) => PIN_HINT,
             _ if self.refusal.details.contains_key(UNCONFIRMED) => TOO_FEW_HINT,
             _ => self.code().row().hint,
         }

@@ -48,7 +48,8 @@ impl OpenBatch {
 
 fn not_committing(identity: PublicKey) -> Error {
     let message = format!("this cluster is strict, and identity {identity} commits to no ML-DSA key");
-    let hint = "create an identity with `symbolon identity new --strict`, and have an administrator register it";
+    let hint =
+        "use an identity from `symbolon identity new --strict --file FILE`, once an administrator has registered it";
     Error::new(ErrorCode::InvalidArgument, message).with_hint(hint)
 }
 

@@ -57,8 +57,11 @@ impl Trust {
             return Err(Error::new(ErrorCode::WrongCluster, message).with_hint(hint));
         }
         let message = "the pin does not match the genesis file, or the changes of members that this machine has saved";
-        let hint = "compare it with an administrator's `symbolon cluster strict status`, since a restored cluster has none; \
-                    if it is right, delete this cluster's folder in ~/.local/state/symbolon";
+        let reset = self.memory.as_ref().map(|folder| format!("; if it is right, delete {}", folder.display()));
+        let hint = format!(
+            "compare it with an administrator's `symbolon cluster strict status`, since a restored cluster has none{}",
+            reset.unwrap_or_default()
+        );
         Err(Error::new(ErrorCode::WrongCluster, message).with_hint(hint))
     }
 

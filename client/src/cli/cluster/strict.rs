@@ -75,9 +75,9 @@ fn step(blocker: &Blocker, membership: &Membership) -> String {
     };
     match blocker {
         Blocker::Identity { client, is_essential } => format!(
-            "create an identity with `symbolon identity new --strict --file FILE`, then have {who} run `symbolon client \
-             set-identity {client} --public-key FILE.pub --overlap 1h` and `symbolon cluster strict declare FILE.pub`; \
-             if its identity was made with --strict, `declare` is enough{}",
+            "if its identity was made with --strict, run `symbolon cluster strict declare FILE.pub`; otherwise first \
+             create one with `symbolon identity new --strict --file FILE`, and have {who} run `symbolon client \
+             set-identity {client} --public-key FILE.pub --overlap 1h`{}",
             lock_out(client, *is_essential)
         ),
         Blocker::Factor { client, is_essential, .. } => format!(
@@ -86,8 +86,8 @@ fn step(blocker: &Blocker, membership: &Membership) -> String {
             lock_out(client, *is_essential)
         ),
         Blocker::Custodian(name) => format!(
-            "have the custodian run `symbolon custodian new {name} --strict --existing --key FILE --out NEW`, then run \
-             `symbolon custodian set` and wait for its delay; `symbolon custodian list` shows a change that is waiting"
+            "if `symbolon custodian list` shows the new files as pending, wait; otherwise have the custodian run \
+             `symbolon custodian new {name} --strict --existing --key FILE --out NEW`, and run `symbolon custodian set`"
         ),
         Blocker::Overlap(client) => format!(
             "wait for the end of the overlap; or, once nothing uses that identity, switch with --lock-out {client}, which \

@@ -159,11 +159,11 @@ pub(crate) const fn broken_curve_summary(strictness: Strictness) -> &'static str
     }
 }
 
-/// Says which clusters accept a new identity or custodian, which may have been chosen by the configured cluster.
+/// Says which clusters accept a new public file, since the configured cluster may have decided that.
 pub(crate) fn note_key_kind(context: &Context, strictness: Strictness) {
     context.out.note(match strictness {
-        Strictness::Off => "the new key is not for strict clusters, which need --strict",
-        Strictness::Strict => "the new key includes an ML-DSA key, so strict clusters accept it too",
+        Strictness::Off => "the public file is not for strict clusters, which need --strict",
+        Strictness::Strict => "the public file includes an ML-DSA key, so strict clusters accept it too",
     });
 }
 

@@ -14,7 +14,7 @@ use symbolon_protocol::request::Action;
 use symbolon_protocol::state::view::{DepartedView, MembersView};
 use symbolon_rpc::v1;
 
-use crate::base::error::{Error, UNPINNED};
+use crate::base::error::{Error, UNPINNED, WRONG_PIN};
 use crate::transport::client::{Client, Switcher};
 use crate::transport::link::Link;
 use crate::transport::link::rpc::ListMembers;
@@ -109,7 +109,7 @@ impl Client {
                 "no node shows the switch that the given pin names: compare it with an administrator's `symbolon cluster \
                  strict status`{cause}"
             );
-            return Err(Refusal::new(ErrorCode::WrongCluster, message));
+            return Err(Refusal::new(ErrorCode::WrongCluster, message).with(WRONG_PIN, Detail::Number(1)));
         }
         let known = if has_open_pin { "the given pin names" } else { "this machine has seen" };
         let message = format!("{known} membership version {seen}, but no node supplies the changes up to it{cause}");

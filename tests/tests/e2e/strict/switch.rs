@@ -1,9 +1,13 @@
 //! The way from an existing cluster to a strict one.
 
+use std::sync::{Arc, mpsc};
+
 use nix::sys::signal::{Signal, kill};
-use symbolon_protocol::internal::strict::Strictness;
+use symbolon_client::Client;
+use symbolon_protocol::internal::strict::{Strictness, Switch};
 use symbolon_tests::liar::{Liar, Lies};
 use symbolon_tests::{Cluster, PATIENCE, Shell, wait_until};
+use tokio::runtime::Runtime;
 
 use super::attacks::check_attacks;
 use super::backups::{IS_RESTORED, strict_successor, with_backups};
@@ -92,6 +96,11 @@ fn a_node_that_was_down_follows_and_newcomers_need_the_pin() {
     prepare(&cluster, &sh);
     let entries = "for n in $(seq 25); do symbolon cluster strict declare >/dev/null; done";
     sh.ok(entries);
+    let (report, reported) = mpsc::channel();
+    let mut config = cluster.cli().library_config();
+    config.report = Some(Arc::new(move |refusal| _ = report.send(refusal.message.clone())));
+    let runtime = Runtime::new().unwrap();
+    let rival = runtime.block_on(Client::connect(config)).unwrap();
     cluster.stop(3);
     let waiting = sh.run("symbolon cluster strict switch keys --wait 1s").says("not yet applied on node3");
     assert_ne!(waiting.code, 0);
@@ -103,6 +112,10 @@ fn a_node_that_was_down_follows_and_newcomers_need_the_pin() {
     let wrong = format!("{}-{}", pin.split_once('-').unwrap().0, "ab".repeat(32));
     cluster.kill_all();
     cluster.start_all();
+    let warning = format!("shows the pin {pin}");
+    // An administrator whose own switch comes too late is warned of the other one.
+    runtime.block_on(rival.switch_to_strict(Switch::default())).unwrap_err();
+    assert_eq!(reported.try_iter().filter(|message| message.contains(&warning)).count(), 1);
 
     let mut fourth = Newcomer::init_with(&cluster, "node4", &["--strict"]);
     sh.ok(&format!("symbolon member add {} --id 4 --ticket ticket", fourth.line)).says(&format!("--strict-pin {pin}"));
@@ -120,9 +133,11 @@ fn a_node_that_was_down_follows_and_newcomers_need_the_pin() {
 
     let fresh =
         |pin: &str| format!("XDG_STATE_HOME=$(mktemp -d -p .) symbolon --strict-pin {pin} key list --timeout 3");
-    assert_ne!(sh.run(&fresh(&wrong)).says("no node shows the switch that the given pin names").code, 0);
+    let refused = sh.run(&fresh(&wrong)).says("no node shows the switch that the given pin names");
+    assert_ne!(refused.says("the pin comes from --strict-pin").code, 0);
+    let saved = format!("export XDG_STATE_HOME=$PWD/saved; symbolon key list; symbolon --strict-pin {wrong} key list");
+    assert_ne!(sh.run(&saved).says(&format!("/saved/symbolon/{id}")).code, 0);
     assert_eq!(sh.ok(&fresh(&pin)).prints("release").stderr, "");
-    let warning = format!("shows the pin {pin}");
     sh.ok("XDG_STATE_HOME=$PWD/unpinned symbolon key list").says(&warning);
     // An invalid link after the switch does not hide that the client has followed it.
     let address = cluster.free_address();

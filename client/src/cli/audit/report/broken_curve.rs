@@ -39,7 +39,7 @@ impl Harm {
 
     const fn words(self) -> &'static str {
         match self {
-            Self::ComputesKey => "The attacker computes these keys from public values",
+            Self::ComputesKey => "The attacker computes these keys, or earlier versions in use, from public values",
             Self::ControlsKey => {
                 "The attacker uses these keys as an administrator, and can take those that are not hybrid"
             }
@@ -53,8 +53,8 @@ impl Harm {
     const fn next_step(self) -> Option<&'static str> {
         match self {
             Self::ComputesKey => Some(
-                "run `symbolon key rotate KEY --post-quantum` for `encrypt` and `derive` keys and delete their earlier versions \
-                 once the data has moved; run `symbolon key migrate` for signing keys",
+                "move signers by `symbolon key migrate KEY --suite ed25519-mldsa65`, and move data, derived keys and \
+                 MACs to versions from `symbolon key rotate KEY --post-quantum`; `agree` keys have no such version",
             ),
             Self::ControlsKey => Some("run `symbolon cluster strict status`, and take its steps"),
             Self::UsesLostSeats => Some("run `symbolon key rotate --all --exposed`, and revoke the earlier versions"),
