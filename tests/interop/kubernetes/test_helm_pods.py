@@ -116,7 +116,7 @@ def check_agents(kubernetes, machine, alice):
     sealed = post(agents[0], "transit/encrypt/orders", {"plaintext": "aGk="}, token)["data"]
     assert post(agents[1], "transit/decrypt/orders", sealed, token)["data"]["plaintext"] == "aGk="
     for agent in agents:
-        # A network policy guards the metrics. Only in a strict cluster does an agent name its listeners beyond loopback.
+        # A network policy guards the metrics. An agent names its listeners beyond loopback only in a strict cluster.
         warnings = re.findall(r"WARN (?!--metrics has no TLS)(.*)", agent.log())
         assert all(warning.startswith("the cluster is strict, but") for warning in warnings), warnings
         assert bool(warnings) == STRICT
