@@ -408,8 +408,12 @@ impl Exchange<'_> {
 
     fn check_senders(&self, certified: &Certified, partials: &[Proved], vouchers: &Vouchers) -> Result<(), SenderFlaw> {
         let trust = self.client.trust();
-        let members = Vec::from_iter(trust.membership().members.keys().copied());
-        let senders = Senders { scope: trust.scope(), members: &members, identity_of: &|node| trust.member_key(node) };
+        let membership = trust.membership();
+        let senders = Senders {
+            scope: trust.scope(),
+            is_member: &|node| membership.members.contains_key(&node),
+            identity_of: &|node| trust.member_key(node),
+        };
         senders.check(&certified.core, partials, vouchers)
     }
 

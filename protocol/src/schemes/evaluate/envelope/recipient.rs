@@ -223,12 +223,17 @@ impl Proved {
     }
 
     /// Whether [`Proved::combine`] would take its result from less than a threshold of the certificate's own holders
-    /// that are still `members`. Whoever breaks the curve can make the verifying shares of any other nodes, or of fewer,
-    /// interpolate to the key.
-    pub(crate) fn has_uncertified_quorum(certified: &CertificateCore, members: &[NodeId], proved: &[Self]) -> bool {
+    /// that are still members. Whoever breaks the curve can make the verifying shares of any other nodes, or of fewer,
+    /// interpolate to the key. False if the partials hold no quorum at all: `combine` refuses those, and tells a dispute
+    /// from a mismatch.
+    pub(crate) fn has_uncertified_quorum(
+        certified: &CertificateCore,
+        is_member: impl Fn(NodeId) -> bool,
+        proved: &[Self],
+    ) -> bool {
         Self::quorum(certified, proved).is_some_and(|(first, _)| {
-            let is_named = |node| certified.holders.contains(node) && members.contains(node);
-            let named = proved.iter().filter(|one| one.agrees_with(first) && is_named(&one.node));
+            let is_named = |node| certified.holders.contains(&node) && is_member(node);
+            let named = proved.iter().filter(|one| one.agrees_with(first) && is_named(one.node));
             named.count() < certified.threshold.get()
         })
     }

@@ -129,8 +129,8 @@ impl Proved {
         Ok(if unopened == 0 { Decryption::Certain(outputs) } else { Decryption::Doubtful(outputs, unopened) })
     }
 
-    /// Whether the certificate gives a seat to each of these holders, and each is among the `members`.
-    pub(super) fn are_seated(certified: &CertificateCore, members: &[NodeId], proved: &[Self]) -> bool {
-        proved.iter().all(|one| certified.roster.contains(&one.node) && members.contains(&one.node))
+    /// Whether the certificate gives a seat to each of these holders, and each is still a member.
+    pub(super) fn are_seated(certified: &CertificateCore, is_member: impl Fn(NodeId) -> bool, proved: &[Self]) -> bool {
+        proved.iter().all(|one| certified.roster.contains(&one.node) && is_member(one.node))
     }
 }

@@ -12,8 +12,8 @@ use crate::format::v1::certificate::CertificateCore;
 pub struct Senders<'a> {
     /// Whose vouchers count, if the cluster is strict.
     pub scope: Option<&'a VoucherScope>,
-    /// The current members.
-    pub members: &'a [NodeId],
+    /// Whether a node is a member now.
+    pub is_member: &'a dyn Fn(NodeId) -> bool,
     /// The identity of a node that is or was a member.
     pub identity_of: &'a dyn Fn(NodeId) -> Option<PublicKey>,
 }
@@ -39,8 +39,8 @@ impl Senders<'_> {
             proved.iter().try_for_each(|one| self.authenticate(certified, one, vouchers))?;
         }
         let are_certified = match certified.seats() {
-            Some(_) => Proved::are_seated(certified, self.members, proved),
-            None => self.scope.is_none() || !Proved::has_uncertified_quorum(certified, self.members, proved),
+            Some(_) => Proved::are_seated(certified, self.is_member, proved),
+            None => self.scope.is_none() || !Proved::has_uncertified_quorum(certified, self.is_member, proved),
         };
         if are_certified { Ok(()) } else { Err(SenderFlaw::Uncertified) }
     }

@@ -56,7 +56,8 @@ fn has_trusted_senders(world: &Keyed, key: &CertificateCore, proved: &[Proved], 
     let cluster = &world.cluster;
     let scope = cluster.strictness.is_strict().then(|| key.cluster.into());
     let identity_of = |node| cluster.identity(node).ok().map(|identity| identity.public());
-    let senders = Senders { scope: scope.as_ref(), members: &cluster.members(), identity_of: &identity_of };
+    let is_member = |node| cluster.members().contains(&node);
+    let senders = Senders { scope: scope.as_ref(), is_member: &is_member, identity_of: &identity_of };
     senders.check(key, proved, vouchers).is_ok()
 }
 

@@ -178,13 +178,13 @@ fn only_certified_holders_that_are_still_members_make_a_certified_quorum() {
     let core = &one.asked[0].core;
     let proved = one.proved(&[&one.replies[0], &one.replies[2]]);
     let [first, second, third] = [1, 2, 3].map(node);
-    assert!(!Proved::has_uncertified_quorum(core, &[first, third], &proved));
-    assert!(Proved::has_uncertified_quorum(core, &[first, second], &proved));
+    assert!(!Proved::has_uncertified_quorum(core, |node| node != second, &proved));
+    assert!(Proved::has_uncertified_quorum(core, |node| node != third, &proved));
 
     // The shares of a later epoch's holders make up the same public key.
     let earlier = CertificateCore { holders: vec![first, second], ..core.clone() };
     assert!(Proved::combine(&earlier, &one.asked[0].request.digest(), &proved).is_ok());
-    assert!(Proved::has_uncertified_quorum(&earlier, &[first, second, third], &proved));
+    assert!(Proved::has_uncertified_quorum(&earlier, |_| true, &proved));
 }
 
 #[test]
@@ -194,7 +194,7 @@ fn each_sender_of_prf_values_is_a_known_node_that_signed_and_in_a_strict_cluster
     let proved = one.proved(&[&one.replies[0], &one.replies[2]]);
     let check = |scope, identity_of: &dyn Fn(NodeId) -> Option<u16>| {
         let identity_of = &|node| identity_of(node).map(|number| identity(number).public());
-        Senders { scope, members: &core.holders, identity_of }.check(core, &proved, &Default::default())
+        Senders { scope, is_member: &|_| true, identity_of }.check(core, &proved, &Default::default())
     };
     let strict = core.cluster.into();
     assert_eq!(check(None, &|node| Some(node.get())), Ok(()));
@@ -261,7 +261,7 @@ fn a_false_prf_value_is_outvoted_and_never_used() {
     assert_eq!(Proved::outvoted(core, &one.proved(&[first, second, third])), []);
 
     // A dispute is no fault of the senders: the client must get to ask more holders.
-    assert!(!Proved::has_uncertified_quorum(core, &[], &one.proved(&[lie, second])));
+    assert!(!Proved::has_uncertified_quorum(core, |_| false, &one.proved(&[lie, second])));
 
     let id = one.cluster.world.genesis.cluster_id();
     let proved = one.proved(&[first]).remove(0);

@@ -248,7 +248,8 @@ fn a_holder_counts_once_and_only_for_its_certified_seat() {
     let proved = [first, second, third];
     let identity_of = &|holder: NodeId| Some(identity(holder.get()).public());
     let check = |core, members: [u16; 3]| {
-        Senders { scope: None, members: &members.map(node), identity_of }.check(core, &proved, &Default::default())
+        let is_member = &|holder: NodeId| members.contains(&holder.get());
+        Senders { scope: None, is_member, identity_of }.check(core, &proved, &Default::default())
     };
     let earlier = CertificateCore { roster: [1, 2, 5, 4].map(node).into(), ..version.core.clone() };
     assert_eq!(
