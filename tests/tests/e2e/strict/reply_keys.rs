@@ -244,6 +244,7 @@ impl<'a> Coordinator<'a> {
         let timeout = self.deadline().as_secs().to_string();
         eventually("a ciphertext or the refusal", PATIENCE, || {
             let sealed = self.cli().feed(b"text", &["encrypt", key, "-", "--timeout", &timeout]);
+            eprint!("{}", sealed.stderr);
             if sealed.stderr.contains(cause) { Some(None) } else { (sealed.code == 0).then_some(Some(sealed.stdout)) }
         })
     }
@@ -304,7 +305,7 @@ impl<'a> Application<'a> {
         liar.tell(lies);
         let told = liar.told();
         let version = eventually("a ciphertext or the refusal", PATIENCE, || {
-            let sealed = self.encrypt(self.coordinator.deadline());
+            let sealed = self.encrypt(self.coordinator.deadline()).inspect_err(|error| eprintln!("{error}"));
             let is_refused = self.reported.try_iter().chain(sealed.clone().err()).any(|one| one.contains(cause));
             if is_refused { Some(None) } else { sealed.ok().map(Some) }
         });
