@@ -94,6 +94,9 @@ fn algorithms_and_cost_follow_the_keys_and_their_use() {
         Value::from_iter(harms),
         json!([["computes_key", ["data", "release", "www"]], ["controls_key", ["next"]]])
     );
+    // No suite fits `www`, so the step that it shares with `release` must name none.
+    let step = broken_curve["keys"][0]["next_step"].as_str().unwrap();
+    assert!(!step.contains("--suite") && step.contains("delete the earlier versions"), "{step}");
     assert_eq!(sh.run("symbolon doctor --production -o json").json()["broken_curve"], broken_curve);
     sh.run("symbolon doctor").says("can become an administrator");
     sh.run("symbolon doctor --production").says("not hybrid: next; run `symbolon cluster strict status`");

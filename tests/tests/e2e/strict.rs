@@ -34,7 +34,7 @@ fn a_strict_cluster_serves_keys_secrets_and_audits_across_a_restart() {
     for new in ["identity new --file", "custodian new"] {
         let name = &new[..1];
         sh.ok(&format!("symbolon {new} {name}1")).says("strict clusters accept it too");
-        sh.ok(&format!("unset SYMBOLON_GENESIS; symbolon {new} {name}2")).says("not for strict clusters");
+        sh.ok(&format!("unset SYMBOLON_GENESIS; symbolon {new} {name}2")).says("has no ML-DSA key");
     }
     let report = sh.ok("symbolon report algorithms -o json").json();
     let harms = &report["broken_curve"]["keys"];

@@ -75,9 +75,9 @@ fn step(blocker: &Blocker, membership: &Membership) -> String {
     };
     match blocker {
         Blocker::Identity { client, is_essential } => format!(
-            "if its identity was made with --strict, run `symbolon cluster strict declare FILE.pub`; otherwise first \
-             create one with `symbolon identity new --strict --file FILE`, and have {who} run `symbolon client \
-             set-identity {client} --public-key FILE.pub --overlap 1h`{}",
+            "run `symbolon cluster strict declare FILE.pub`. If its identity was not made with --strict, first create one \
+             with `symbolon identity new --strict --file FILE`, and have {who} run `symbolon client set-identity \
+             {client} --public-key FILE.pub --overlap 1h`{}",
             lock_out(client, *is_essential)
         ),
         Blocker::Factor { client, is_essential, .. } => format!(
@@ -103,7 +103,7 @@ fn step(blocker: &Blocker, membership: &Membership) -> String {
 }
 
 fn lock_out(client: &Name, is_essential: bool) -> String {
-    if is_essential { String::new() } else { format!("; or switch with --lock-out {client}") }
+    if is_essential { String::new() } else { format!(". Or skip all this, and switch with --lock-out {client}") }
 }
 
 async fn document(client: &Client) -> Done<json::Strictness> {

@@ -162,7 +162,7 @@ pub(crate) const fn broken_curve_summary(strictness: Strictness) -> &'static str
 /// Says which clusters accept a new public file, since the configured cluster may have decided that.
 pub(crate) fn note_key_kind(context: &Context, strictness: Strictness) {
     context.out.note(match strictness {
-        Strictness::Off => "the public file is not for strict clusters, which need --strict",
+        Strictness::Off => "the public file has no ML-DSA key: a strict cluster needs a public file made with --strict",
         Strictness::Strict => "the public file includes an ML-DSA key, so strict clusters accept it too",
     });
 }

@@ -57,7 +57,8 @@ fn the_switch_locks_nobody_out_unasked_and_then_withstands_the_attacks() {
     let_ann_approve(&sh, &["add member"]);
     sh.ok("symbolon cluster strict status")
         .prints("client `admin` is not known")
-        .prints("or switch with --lock-out app");
+        .prints("run `symbolon cluster strict declare FILE.pub`. If its identity was not made with --strict, first")
+        .prints("Or skip all this, and switch with --lock-out app");
     sh.fails(2, "your identity has no ML-DSA key", "symbolon cluster strict declare");
     prepare(&cluster, &sh);
 
@@ -114,7 +115,8 @@ fn a_node_that_was_down_follows_and_newcomers_need_the_pin() {
     cluster.start_all();
     let warning = format!("shows the pin {pin}");
     // An administrator whose own switch comes too late is warned of the other one.
-    runtime.block_on(rival.switch_to_strict(Switch::default())).unwrap_err();
+    let late = runtime.block_on(rival.switch_to_strict(Switch::default())).unwrap_err();
+    assert!(late.message().contains("strict already"), "{late}");
     assert_eq!(reported.try_iter().filter(|message| message.contains(&warning)).count(), 1);
 
     let mut fourth = Newcomer::init_with(&cluster, "node4", &["--strict"]);

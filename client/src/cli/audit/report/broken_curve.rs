@@ -53,8 +53,8 @@ impl Harm {
     const fn next_step(self) -> Option<&'static str> {
         match self {
             Self::ComputesKey => Some(
-                "move signers by `symbolon key migrate KEY --suite ed25519-mldsa65`, and move data, derived keys and \
-                 MACs to versions from `symbolon key rotate KEY --post-quantum`; `agree` keys have no such version",
+                "take each key's step in the plan of `symbolon report algorithms`: migrate signing keys where a suite fits; \
+                 move data, derived keys and MACs to post-quantum versions, then delete the earlier versions",
             ),
             Self::ControlsKey => Some("run `symbolon cluster strict status`, and take its steps"),
             Self::UsesLostSeats => Some("run `symbolon key rotate --all --exposed`, and revoke the earlier versions"),
