@@ -26,7 +26,7 @@ use symbolon_protocol::wire::{decode, encode};
 use symbolon_rpc::convert::to_status;
 use symbolon_rpc::v1::{SignCall, SignReply};
 use symbolon_tests::liar::{Liar, Lies, about};
-use symbolon_tests::{Cli, Cluster, Output, PATIENCE, Raw, body, eventually, stopped, wait_until};
+use symbolon_tests::{Cli, Cluster, Output, PATIENCE, Raw, body, eventually, say, stopped, wait_until};
 use tokio::runtime::Runtime;
 
 use super::strict_cluster;
@@ -244,8 +244,14 @@ impl<'a> Coordinator<'a> {
         let timeout = self.deadline().as_secs().to_string();
         eventually("a ciphertext or the refusal", PATIENCE, || {
             let sealed = self.cli().feed(b"text", &["encrypt", key, "-", "--timeout", &timeout]);
-            eprint!("{}", sealed.stderr);
-            if sealed.stderr.contains(cause) { Some(None) } else { (sealed.code == 0).then_some(Some(sealed.stdout)) }
+            if sealed.stderr.contains(cause) {
+                return Some(None);
+            }
+            if sealed.code != 0 {
+                say(&sealed.stderr);
+                return None;
+            }
+            Some(Some(sealed.stdout))
         })
     }
 
@@ -305,9 +311,9 @@ impl<'a> Application<'a> {
         liar.tell(lies);
         let told = liar.told();
         let version = eventually("a ciphertext or the refusal", PATIENCE, || {
-            let sealed = self.encrypt(self.coordinator.deadline()).inspect_err(|error| eprintln!("{error}"));
+            let sealed = self.encrypt(self.coordinator.deadline());
             let is_refused = self.reported.try_iter().chain(sealed.clone().err()).any(|one| one.contains(cause));
-            if is_refused { Some(None) } else { sealed.ok().map(Some) }
+            if is_refused { Some(None) } else { sealed.inspect_err(|error| say(error)).ok().map(Some) }
         });
         assert!(liar.told() > told);
         version.inspect(|version| assert_eq!(*version, KeyVersion::FIRST)).is_some()
