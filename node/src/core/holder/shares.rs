@@ -59,7 +59,7 @@ pub struct UnreadableShare {
     pub why: String,
 }
 
-/// Unseals every share of a stopped node. Returns how many opened, and those that did not.
+/// Unseals every share but those that are being erased. Returns how many opened, and those that did not.
 pub fn check_shares<S: Store>(
     store: &S,
     vault: &(impl Vault + ?Sized),
@@ -72,11 +72,12 @@ pub fn check_shares<S: Store>(
         let Some((last, _)) = page.last() else { return Ok((opened, unreadable)) };
         after.clone_from(last);
         for (key, bytes) in page {
-            let id = *tagged_hash(RECORD_ID, &key).as_bytes();
-            if store.get(Column::Private, &private::erase_intent(&Digest::from_bytes(id)))?.is_some() {
+            // In this order: on a running node, an erasure can begin at any time.
+            let unsealed = unseal(vault, &key, &bytes);
+            if !is_still_held(store, &key, &bytes)? {
                 continue;
             }
-            match unseal(vault, &key, &bytes) {
+            match unsealed {
                 Ok(_) => opened += 1,
                 Err(why) => {
                     let ShareId { key, version, epoch } = ShareId::from_record_key(&key)?;
@@ -86,6 +87,13 @@ pub fn check_shares<S: Store>(
             }
         }
     }
+}
+
+/// Whether a record that was read earlier is still stored, and no erasure of it has begun.
+fn is_still_held<S: Store>(store: &S, key: &[u8], record: &[u8]) -> Result<bool, StoreFault> {
+    // The intent is read first, since an erasure ends by removing both at once.
+    let intent = store.get(Column::Private, &private::erase_intent(&tagged_hash(RECORD_ID, key)))?;
+    Ok(intent.is_none() && store.get(Column::Private, key)?.is_some_and(|stored| stored == record))
 }
 
 /// Durably erases every key slot without a record. Such a slot is left by a crash between slot and record, or comes
@@ -282,7 +290,9 @@ fn record_id(key: &KeyId, version: KeyVersion, epoch: Epoch) -> [u8; 32] {
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "tests")]
 mod tests {
+    use futures::future::BoxFuture;
     use rand_core::OsRng;
+    use zeroize::Zeroizing;
 
     use super::*;
     use crate::core::testing::{MemoryStore, voter_with};
@@ -308,6 +318,57 @@ mod tests {
             store.write(batch).unwrap();
         }
         id
+    }
+
+    /// Loses the slots of the first three epochs as they are opened: the first in an erasure that has begun, the second in
+    /// one that has ended, and the third by damage.
+    struct Erasing(FileVault, MemoryStore);
+
+    impl Vault for Erasing {
+        fn open(&self, id: [u8; 32], sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>, String> {
+            let record =
+                |epoch| private::share(&KeyId::from_bytes([3; 32]), KeyVersion::FIRST, Epoch::new(epoch).unwrap());
+            let epoch = (1..=3).find(|epoch| *tagged_hash(RECORD_ID, &record(*epoch)).as_bytes() == id);
+            let mut batch = Batch::default();
+            if epoch == Some(1) {
+                batch.put(Column::Private, private::erase_intent(&Digest::from_bytes(id)), record(1));
+            } else if epoch == Some(2) {
+                batch.remove(Column::Private, record(2));
+            }
+            self.1.write(batch).unwrap();
+            if epoch.is_some() {
+                self.erase(id)?;
+            }
+            self.0.open(id, sealed)
+        }
+        fn seal(&self, id: [u8; 32], secret: &[u8]) -> Result<Vec<u8>, String> {
+            self.0.seal(id, secret)
+        }
+        fn erase(&self, id: [u8; 32]) -> Result<(), String> {
+            self.0.erase(id)
+        }
+        fn synced(&self) -> BoxFuture<'static, Result<(), String>> {
+            self.0.synced()
+        }
+        fn records(&self) -> Vec<[u8; 32]> {
+            self.0.records()
+        }
+    }
+
+    #[test]
+    fn a_share_that_is_erased_during_a_check_is_no_damage() {
+        let directory = tempfile::tempdir().unwrap();
+        let seal = KeyFile::at(directory.path().join("seal.key")).create(&mut OsRng).unwrap();
+        let slots = SlotFile::create(&directory.path().join("slots"), &seal, CLUSTER, NODE).unwrap();
+        let vault = FileVault::new(slots).unwrap();
+        let store = MemoryStore::default();
+        for epoch in 1..=4 {
+            stage(&vault, &store, epoch, true);
+        }
+        let (opened, unreadable) = check_shares(&store, &Erasing(vault, store.clone())).unwrap();
+        let damaged = format!("key {} version 1 epoch 3", KeyId::from_bytes([3; 32]));
+        assert_eq!(Vec::from_iter(unreadable.into_iter().map(|one| one.share)), [damaged]);
+        assert_eq!(opened, 1);
     }
 
     #[tokio::test]
