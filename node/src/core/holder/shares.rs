@@ -18,7 +18,7 @@ use symbolon_protocol::limits;
 use symbolon_protocol::schema::private;
 use symbolon_protocol::sign::frost::Frost;
 use symbolon_protocol::table::StoreFault;
-use symbolon_protocol::wire::{Bytes, decode, encode};
+use symbolon_protocol::wire::{Bytes, decode};
 
 use super::multiparty::PAILLIER_SLOT;
 use crate::core::consensus::Consensus;
@@ -72,7 +72,7 @@ pub fn check_shares<S: Store>(
         let Some((last, _)) = page.last() else { return Ok((opened, unreadable)) };
         after.clone_from(last);
         for (key, bytes) in page {
-            // In this order: on a running node, an erasure can begin at any time.
+            // Unseal first: an erasure can begin at any time, but it shows in the store before the slot is gone.
             let unsealed = unseal(vault, &key, &bytes);
             if !is_still_held(store, &key, &bytes)? {
                 continue;
@@ -91,7 +91,7 @@ pub fn check_shares<S: Store>(
 
 /// Whether a record that was read earlier is still stored, and no erasure of it has begun.
 fn is_still_held<S: Store>(store: &S, key: &[u8], record: &[u8]) -> Result<bool, StoreFault> {
-    // The intent is read first, since an erasure ends by removing both at once.
+    // An erasure ends by removing intent and record at once, so the other order could see the record and miss the intent.
     let intent = store.get(Column::Private, &private::erase_intent(&tagged_hash(RECORD_ID, key)))?;
     Ok(intent.is_none() && store.get(Column::Private, key)?.is_some_and(|stored| stored == record))
 }
@@ -160,15 +160,21 @@ impl<P: Platform> ShareStore<P> {
             failed(what)
         };
         self.frost.share_stored((key, version, epoch));
-        // An earlier try may have left a slot, which must be gone from the disk before another names this record.
+        let record_key = private::share(&key, version, epoch);
+        // An earlier try may have left a record. It goes before its slot, or it would pass for a lost share.
+        if self.cx.store.get(Column::Private, &record_key).or_stop(&self.cx)?.is_some() {
+            let mut batch = Batch::default();
+            batch.remove(Column::Private, record_key.clone());
+            self.cx.store.write(batch).or_stop(&self.cx)?;
+            self.cx.store.sync().await.or_stop(&self.cx)?;
+        }
+        // The earlier slot must be gone from the disk before another names this record.
         self.vault.erase(id).map_err(failed)?;
         self.vault.synced().await.map_err(broken)?;
         let sealed = self.vault.seal(id, &secret.to_bytes()).map_err(failed)?;
         self.vault.synced().await.map_err(broken)?;
         let record = ShareRecord { core: label, sealed: Bytes(sealed) };
-        let mut batch = Batch::default();
-        batch.put(Column::Private, private::share(&key, version, epoch), encode(&record));
-        self.cx.store.write(batch).or_stop(&self.cx)?;
+        self.cx.store.put(Column::Private, &record_key, &record).or_stop(&self.cx)?;
         self.cx.store.sync().await.or_stop(&self.cx)
     }
 
@@ -290,6 +296,8 @@ fn record_id(key: &KeyId, version: KeyVersion, epoch: Epoch) -> [u8; 32] {
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "tests")]
 mod tests {
+    use std::path::Path;
+
     use futures::future::BoxFuture;
     use rand_core::OsRng;
     use zeroize::Zeroizing;
@@ -304,71 +312,114 @@ mod tests {
     /// More shares than one page of the store.
     const SHARES: u32 = 300;
 
+    const KEY: KeyId = KeyId::from_bytes([3; 32]);
+    const LABEL: Digest = Digest::from_bytes([4; 32]);
+
+    fn key_and_slot(epoch: u32) -> (Vec<u8>, [u8; 32]) {
+        let epoch = Epoch::new(epoch).unwrap();
+        (private::share(&KEY, KeyVersion::FIRST, epoch), record_id(&KEY, KeyVersion::FIRST, epoch))
+    }
+
     /// Stages a share, as far as its slot and, if told, its record. Returns the slot's name.
     fn stage(vault: &FileVault, store: &MemoryStore, epoch: u32, recorded: bool) -> [u8; 32] {
-        let key = KeyId::from_bytes([3; 32]);
-        let version = KeyVersion::FIRST;
-        let epoch = Epoch::new(epoch).unwrap();
-        let id = record_id(&key, version, epoch);
+        let (key, id) = key_and_slot(epoch);
         let sealed = vault.seal(id, &[5; 32]).unwrap();
         if recorded {
-            let record = ShareRecord { core: Digest::from_bytes([4; 32]), sealed: Bytes(sealed) };
-            let mut batch = Batch::default();
-            batch.put(Column::Private, private::share(&key, version, epoch), encode(&record));
-            store.write(batch).unwrap();
+            store.put(Column::Private, &key, &ShareRecord { core: LABEL, sealed: Bytes(sealed) }).unwrap();
         }
         id
     }
 
-    /// Loses the slots of the first three epochs as they are opened: the first in an erasure that has begun, the second in
-    /// one that has ended, and the third by damage.
-    struct Erasing(FileVault, MemoryStore);
+    #[derive(PartialEq)]
+    enum Moment {
+        Opening([u8; 32]),
+        Syncing,
+    }
 
-    impl Vault for Erasing {
+    type Interruption = fn(&FileVault, &MemoryStore, &Moment);
+
+    /// A vault in which something else happens first at every [`Moment`], as if on another thread.
+    struct Interrupted {
+        vault: FileVault,
+        store: MemoryStore,
+        interruption: Interruption,
+    }
+
+    impl Interrupted {
+        fn new(directory: &Path, store: &MemoryStore, interruption: Interruption) -> Self {
+            let seal = KeyFile::at(directory.join("seal.key")).create(&mut OsRng).unwrap();
+            let slots = SlotFile::create(&directory.join("slots"), &seal, CLUSTER, NODE).unwrap();
+            Self { vault: FileVault::new(slots).unwrap(), store: store.clone(), interruption }
+        }
+    }
+
+    impl Vault for Interrupted {
         fn open(&self, id: [u8; 32], sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>, String> {
-            let record =
-                |epoch| private::share(&KeyId::from_bytes([3; 32]), KeyVersion::FIRST, Epoch::new(epoch).unwrap());
-            let epoch = (1..=3).find(|epoch| *tagged_hash(RECORD_ID, &record(*epoch)).as_bytes() == id);
-            let mut batch = Batch::default();
-            if epoch == Some(1) {
-                batch.put(Column::Private, private::erase_intent(&Digest::from_bytes(id)), record(1));
-            } else if epoch == Some(2) {
-                batch.remove(Column::Private, record(2));
-            }
-            self.1.write(batch).unwrap();
-            if epoch.is_some() {
-                self.erase(id)?;
-            }
-            self.0.open(id, sealed)
+            (self.interruption)(&self.vault, &self.store, &Moment::Opening(id));
+            self.vault.open(id, sealed)
         }
         fn seal(&self, id: [u8; 32], secret: &[u8]) -> Result<Vec<u8>, String> {
-            self.0.seal(id, secret)
+            self.vault.seal(id, secret)
         }
         fn erase(&self, id: [u8; 32]) -> Result<(), String> {
-            self.0.erase(id)
+            self.vault.erase(id)
         }
         fn synced(&self) -> BoxFuture<'static, Result<(), String>> {
-            self.0.synced()
+            (self.interruption)(&self.vault, &self.store, &Moment::Syncing);
+            self.vault.synced()
         }
         fn records(&self) -> Vec<[u8; 32]> {
-            self.0.records()
+            self.vault.records()
         }
+    }
+
+    /// Loses the slot of an epoch as it is opened: the first in an erasure that has begun, the second in one that has
+    /// ended, the third by being stored again, and the fourth by damage.
+    fn lose_slot(vault: &FileVault, store: &MemoryStore, moment: &Moment) {
+        let Some(epoch) = (1..=4).find(|epoch| *moment == Moment::Opening(key_and_slot(*epoch).1)) else { return };
+        let (key, id) = key_and_slot(epoch);
+        vault.erase(id).unwrap();
+        let mut batch = Batch::default();
+        match epoch {
+            1 => batch.put(Column::Private, private::erase_intent(&Digest::from_bytes(id)), key),
+            2 => batch.remove(Column::Private, key),
+            3 => assert_eq!(stage(vault, store, epoch, true), id),
+            _ => {}
+        }
+        store.write(batch).unwrap();
     }
 
     #[test]
     fn a_share_that_is_erased_during_a_check_is_no_damage() {
         let directory = tempfile::tempdir().unwrap();
-        let seal = KeyFile::at(directory.path().join("seal.key")).create(&mut OsRng).unwrap();
-        let slots = SlotFile::create(&directory.path().join("slots"), &seal, CLUSTER, NODE).unwrap();
-        let vault = FileVault::new(slots).unwrap();
         let store = MemoryStore::default();
-        for epoch in 1..=4 {
-            stage(&vault, &store, epoch, true);
+        let racing = Interrupted::new(directory.path(), &store, lose_slot);
+        for epoch in 1..=5 {
+            stage(&racing.vault, &store, epoch, true);
         }
-        let (opened, unreadable) = check_shares(&store, &Erasing(vault, store.clone())).unwrap();
-        let damaged = format!("key {} version 1 epoch 3", KeyId::from_bytes([3; 32]));
+        let (opened, unreadable) = check_shares(&store, &racing).unwrap();
+        let damaged = format!("key {KEY} version 1 epoch 4");
         assert_eq!(Vec::from_iter(unreadable.into_iter().map(|one| one.share)), [damaged]);
         assert_eq!(opened, 1);
+    }
+
+    fn assert_no_damage(vault: &FileVault, store: &MemoryStore, _: &Moment) {
+        let (_, unreadable) = check_shares(store, vault).unwrap();
+        assert!(unreadable.is_empty(), "{unreadable:?}");
+    }
+
+    #[tokio::test]
+    async fn a_share_that_is_stored_again_never_looks_damaged() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = MemoryStore::default();
+        let checked = Interrupted::new(directory.path(), &store, assert_no_damage);
+        let voter = voter_with(NODE, store, Box::new(checked)).await;
+        let shares = &voter.0.holder.shares;
+        let share = ShareId { key: KEY, version: KeyVersion::FIRST, epoch: Epoch::new(1).unwrap() };
+        for secret in [[5; 32], [6; 32]] {
+            shares.write(share, LABEL, &ShareSecret::new(&secret)).await.unwrap();
+            assert_eq!(*shares.open(share, &LABEL).unwrap().unwrap().unwrap().expose(), secret);
+        }
     }
 
     #[tokio::test]
