@@ -87,6 +87,9 @@ impl Node {
         let name = private::share(&core.key, core.version, core.epoch);
         let mut slot = [0; 32];
         self.rng.fill_bytes(&mut slot);
+        if self.disk.live(Column::Private).contains_key(&name) {
+            self.persist(env, vec![(Column::Private, name.clone(), None)], true)?;
+        }
         // The slot first: a slot without a record is erased at the next start, a record without a slot is a lost share.
         self.disk.write_slot(&name, slot);
         env.crash_point(situation::SLOT_WRITTEN)?;
