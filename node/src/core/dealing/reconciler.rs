@@ -50,7 +50,7 @@ pub(crate) struct Reconciler<P: Platform> {
     host: Arc<DealingHost<P>>,
     /// Versions whose activation this node has yet to witness.
     owed: Mutex<BTreeSet<(KeyId, KeyVersion)>>,
-    /// When shares of failed attempts were last searched for, boot time in milliseconds, and where to continue.
+    /// When orphans were last searched for, boot time in milliseconds, and where to continue.
     orphans: Mutex<(u64, Vec<u8>)>,
 }
 
@@ -144,7 +144,7 @@ impl<P: Platform> Reconciler<P> {
         self.replica.propose(&payload, PROPOSE_TIMEOUT).await.is_ok()
     }
 
-    /// Erases shares of failed key generations. They are rare among many shares, so each search examines only a few.
+    /// Erases the [`reconcile::orphans`]. They are rare among many shares, so each search examines only a few.
     pub(crate) async fn erase_orphans(&self) -> Result<(), Refusal> {
         let now = self.cx.boot_ms();
         let (last, mut cursor) = lock(&self.orphans).clone();
@@ -154,7 +154,7 @@ impl<P: Platform> Reconciler<P> {
         let orphans = reconcile::orphans(&*self.host, self.cx.settled_ms()?, &mut cursor, SHARES_AT_ONCE);
         *lock(&self.orphans) = (now, cursor);
         for ShareId { key, version, epoch } in orphans.or_stop(&self.cx)? {
-            tracing::info!(%key, %version, %epoch, "erased the share of a failed attempt");
+            tracing::info!(%key, %version, %epoch, "erased an orphaned share");
             self.shares.erase(&key, version, epoch).await?;
         }
         Ok(())

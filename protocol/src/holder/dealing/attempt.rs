@@ -203,8 +203,7 @@ impl Attempt {
         let record: Option<OperationRecord> = read(&host.state(), &replicated::operation(&self.ceremony.operation))?;
         let Some(record) = record.filter(|record| record.ceremony == self.ceremony) else {
             self.state = State::Over;
-            // The reconciler finds the leftovers of key generations, but it may already have run this resharing's
-            // erasure.
+            // The reconciler may already have run this resharing's erasure, and its search for orphans is slow.
             let is_late = matches!(input, Input::Staged(_)) && self.ceremony.base.is_some();
             let erase = is_late && reconcile::is_abandoned(&host.state(), host.me(), self.share())?;
             return Ok(Step::default().effects(erase.then_some(Effect::Erase(self.share()))));

@@ -84,8 +84,8 @@ pub fn erase(host: &impl Host, OwedErasure { key, version, below }: OwedErasure)
     Ok(step.effect(Effect::Propose(Payload::Erased(Erasure { key, version, below, node, signature }))))
 }
 
-/// Shares left by failed key generations, among the `limit` records after `cursor`. The cursor advances, and wraps at
-/// the end.
+/// Shares that no due erasure will remove although they are obsolete, among the `limit` records after `cursor`: those of
+/// failed key generations, and those that outlived their erasure. The cursor advances, and wraps at the end.
 pub fn orphans(host: &impl Host, now_ms: u64, cursor: &mut Vec<u8>, limit: usize) -> Result<Vec<ShareId>, StoreFault> {
     let page = host.private().scan(private::SHARES, cursor, limit)?;
     *cursor = page.last().filter(|_| page.len() == limit).map(|(last, _)| last.clone()).unwrap_or_default();
@@ -97,7 +97,7 @@ pub fn orphans(host: &impl Host, now_ms: u64, cursor: &mut Vec<u8>, limit: usize
     Ok(orphans)
 }
 
-/// Whether a staged share can safely be erased. An abort alone is not enough: this node may have been shown a different
+/// Whether a share can safely be erased. An abort alone is not enough: this node may have been shown a different
 /// history from its peers', in which the share is needed. So a majority of the voters must have signed another epoch,
 /// or the version must have failed long ago.
 fn is_orphan(host: &impl Host, share: ShareId, now_ms: u64) -> Result<bool, StoreFault> {
@@ -115,6 +115,9 @@ fn is_orphan(host: &impl Host, share: ShareId, now_ms: u64) -> Result<bool, Stor
     {
         return Ok(true);
     }
+    if outlived_erasure(host, &record, share.epoch, now_ms)? {
+        return Ok(true);
+    }
     // A failed resharing leaves real shares of the key. Those are among the due erasures once a later epoch is final.
     let mut attempts = record.attempts.iter().filter(|attempt| attempt.epoch == share.epoch);
     let aborted = attempts.any(|attempt| attempt.trigger == Trigger::Generate && attempt.fault.is_some());
@@ -123,6 +126,20 @@ fn is_orphan(host: &impl Host, share: ShareId, now_ms: u64) -> Result<bool, Stor
     };
     let voters = records::members(&host.state())?.values().filter(|member| member.role == MemberRole::Voter).count();
     Ok(is_majority(other.heads.len(), voters))
+}
+
+/// Whether a share is obsolete by the rules of [`due_erasures`], while this node owes no erasure that covers it. An
+/// erasure misses a share that is being stored at that moment.
+fn outlived_erasure(host: &impl Host, record: &VersionRecord, epoch: Epoch, now_ms: u64) -> Result<bool, StoreFault> {
+    if epoch.next().is_none_or(|below| record.owes_erasure(host.me(), below)) {
+        return Ok(false);
+    }
+    let is_destroyed = match &record.destruction {
+        Some(destruction) => destruction.at_ms <= records::cluster(&host.state())?.time_ms.min(now_ms),
+        None => false,
+    };
+    let is_reshared = record.core().is_some_and(|core| core.previous.is_some() && epoch < core.epoch);
+    Ok(is_destroyed || (is_reshared && record.is_final()))
 }
 
 /// Whether a share that was staged after its resharing ended would escape erasure: the log no longer counts it, or the

@@ -24,7 +24,9 @@ use crate::model::purpose::KeyPurpose;
 use crate::schemes::evaluate::tests::Cluster;
 use crate::sharing::generate::{Base, Ceremony, FaultKind};
 use crate::sharing::redistribute::{Dealings, SubshareMessage};
-use crate::state::records::{AttemptRecord, Moved, OperationRecord, ReadyRecord, Trigger, VersionRecord};
+use crate::state::records::{
+    self, AttemptRecord, DestructionRecord, Moved, OperationRecord, ReadyRecord, Trigger, VersionRecord,
+};
 use crate::testing::{self, node};
 
 fn cluster() -> BTreeMap<NodeId, Node> {
@@ -265,18 +267,60 @@ fn a_node_votes_activated_once_and_only_with_its_share() {
     assert!(owed_witness(&holder(&cluster, 1, share), share).is_none());
 }
 
+type Change<'a> = &'a dyn Fn(&mut VersionRecord);
+
+/// Whether node 1 takes its share for an orphan, after a change to the version's record.
+fn is_orphan(cluster: &Cluster, share: ShareId, now_ms: u64, change: Change<'_>) -> bool {
+    let row = replicated::version(&share.key, share.version);
+    let mut node = holder(cluster, 1, share);
+    let mut record = decode(&node.state[&row]).unwrap();
+    change(&mut record);
+    node.state.insert(row, encode(&record));
+    reconcile::orphans(&node, now_ms, &mut Vec::new(), 10).unwrap() == [share]
+}
+
 #[test]
-fn a_share_is_an_orphan_only_if_its_generation_failed_and_a_majority_signed_another() {
+fn a_share_that_outlived_its_erasure_is_an_orphan() {
+    let (mut cluster, first) = activated();
+    for number in [1, 2, 3] {
+        cluster.order(Payload::Witness(owed_witness(&holder(&cluster, number, first), first).unwrap())).unwrap();
+    }
+    let [current, later] = [2, 3].map(|epoch| ShareId { epoch: Epoch::new(epoch).unwrap(), ..first });
+    let proved = |record: &mut VersionRecord| record.shares[0].erased = [node(1)].into();
+    let second_epoch = |record: &mut VersionRecord| record.certificate.as_mut().unwrap().core.epoch = current.epoch;
+    let reshared = |record: &mut VersionRecord| {
+        let core = &mut record.certificate.as_mut().unwrap().core;
+        core.previous = Some(core.digest());
+        core.epoch = current.epoch;
+    };
+    let not_final = |record: &mut VersionRecord| record.certificate.as_mut().unwrap().activated.clear();
+    let is_orphan_at = |now_ms, share, changes: &[Change<'_>]| {
+        is_orphan(&cluster, share, now_ms, &|record| changes.iter().for_each(|change| change(record)))
+    };
+    assert!(is_orphan_at(0, first, &[&reshared, &proved]));
+    assert!(!is_orphan_at(0, first, &[&reshared]), "the due erasure takes it");
+    assert!(!is_orphan_at(0, first, &[&reshared, &proved, &not_final]));
+    assert!(!is_orphan_at(0, first, &[&second_epoch, &proved]), "another history may have generated it");
+    assert!(!is_orphan_at(0, current, &[&reshared, &proved]));
+    assert!(!is_orphan_at(0, later, &[&reshared, &proved]), "its attempt may still commit");
+
+    let state_ms = records::cluster(&cluster.world.tables).unwrap().time_ms;
+    let deleted = |at_ms| {
+        move |record: &mut VersionRecord| {
+            record.state = KeyState::Destroying;
+            record.destruction = Some(DestructionRecord { at_ms, before: KeyState::Active });
+        }
+    };
+    assert!(is_orphan_at(state_ms, later, &[&deleted(state_ms), &proved]));
+    assert!(!is_orphan_at(state_ms, later, &[&deleted(state_ms)]), "the due erasure takes it");
+    assert!(!is_orphan_at(state_ms - 1, later, &[&deleted(state_ms), &proved]), "pending by this node's clock");
+    assert!(!is_orphan_at(state_ms + 1, later, &[&deleted(state_ms + 1), &proved]), "pending by state time");
+}
+
+#[test]
+fn a_staged_share_is_an_orphan_if_its_generation_failed_and_a_majority_signed_another() {
     let (mut cluster, active) = activated();
     let staged = ShareId { epoch: Epoch::new(7).unwrap(), ..active };
-    let row = replicated::version(&active.key, active.version);
-    let is_orphan = |cluster: &Cluster, share, now_ms, change: &dyn Fn(&mut VersionRecord)| {
-        let mut node = holder(cluster, 1, share);
-        let mut record = decode(&node.state[&row]).unwrap();
-        change(&mut record);
-        node.state.insert(row.clone(), encode(&record));
-        reconcile::orphans(&node, now_ms, &mut Vec::new(), 10).unwrap() == [share]
-    };
     let ended = |trigger, epoch, fault| {
         move |record: &mut VersionRecord| {
             record.attempts = vec![AttemptRecord { trigger, epoch, fault, ..record.attempts[0].clone() }];
