@@ -99,7 +99,7 @@ pub fn orphans(host: &impl Host, now_ms: u64, cursor: &mut Vec<u8>, limit: usize
 
 /// Whether a share can safely be erased. An abort alone is not enough: this node may have been shown a different
 /// history from its peers', in which the share is needed. So a majority of the voters must have signed another epoch,
-/// or the version must have failed long ago.
+/// or the version must have failed long ago or be past its time of destruction.
 fn is_orphan(host: &impl Host, share: ShareId, now_ms: u64) -> Result<bool, StoreFault> {
     // A lagging node keeps what its state does not explain yet.
     let Some(record) = version_record(host, &share.key, share.version)? else { return Ok(false) };
@@ -134,12 +134,15 @@ fn outlived_erasure(host: &impl Host, record: &VersionRecord, epoch: Epoch, now_
     if epoch.next().is_none_or(|below| record.owes_erasure(host.me(), below)) {
         return Ok(false);
     }
-    let is_destroyed = match &record.destruction {
+    let is_due = match &record.destruction {
         Some(destruction) => destruction.at_ms <= records::cluster(&host.state())?.time_ms.min(now_ms),
         None => false,
     };
     let is_reshared = record.core().is_some_and(|core| core.previous.is_some() && epoch < core.epoch);
-    Ok(is_destroyed || (is_reshared && record.is_final()))
+    // The previous certificate is dropped once a majority of the voters has signed the current one.
+    let is_superseded = is_reshared && record.is_final() && record.retiring.is_none();
+    // After the time was set back, a destroyed version can have a date in the future.
+    Ok(is_due || record.state == KeyState::Destroyed || is_superseded)
 }
 
 /// Whether a share that was staged after its resharing ended would escape erasure: the log no longer counts it, or the

@@ -294,12 +294,14 @@ fn a_share_that_outlived_its_erasure_is_an_orphan() {
         core.epoch = current.epoch;
     };
     let not_final = |record: &mut VersionRecord| record.certificate.as_mut().unwrap().activated.clear();
+    let no_majority = |record: &mut VersionRecord| record.retiring = record.certificate.clone();
     let is_orphan_at = |now_ms, share, changes: &[Change<'_>]| {
         is_orphan(&cluster, share, now_ms, &|record| changes.iter().for_each(|change| change(record)))
     };
     assert!(is_orphan_at(0, first, &[&reshared, &proved]));
     assert!(!is_orphan_at(0, first, &[&reshared]), "the due erasure takes it");
     assert!(!is_orphan_at(0, first, &[&reshared, &proved, &not_final]));
+    assert!(!is_orphan_at(0, first, &[&reshared, &proved, &no_majority]));
     assert!(!is_orphan_at(0, first, &[&second_epoch, &proved]), "another history may have generated it");
     assert!(!is_orphan_at(0, current, &[&reshared, &proved]));
     assert!(!is_orphan_at(0, later, &[&reshared, &proved]), "its attempt may still commit");
@@ -315,6 +317,9 @@ fn a_share_that_outlived_its_erasure_is_an_orphan() {
     assert!(!is_orphan_at(state_ms, later, &[&deleted(state_ms)]), "the due erasure takes it");
     assert!(!is_orphan_at(state_ms - 1, later, &[&deleted(state_ms), &proved]), "pending by this node's clock");
     assert!(!is_orphan_at(state_ms + 1, later, &[&deleted(state_ms + 1), &proved]), "pending by state time");
+    let destroyed = |record: &mut VersionRecord| record.state = KeyState::Destroyed;
+    assert!(is_orphan_at(state_ms, later, &[&deleted(state_ms + 1), &destroyed, &proved]));
+    assert!(!is_orphan_at(state_ms, first, &[&deleted(state_ms + 1), &destroyed]), "it waits for this node's clock");
 }
 
 #[test]
